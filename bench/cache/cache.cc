@@ -170,7 +170,7 @@ void measure_embedded_hits(Report& report, const Arguments& arguments,
   }
   report.add({"cache_embedded_p50", "hit p50 in a program with an embedded node",
               static_cast<double>(took.quantile(500'000)) / 1e3, "us", 0.5, Better::kLower,
-              "100 bytes, on a thread of the program"},
+              "100-byte values, read on an application thread"},
              {"reads that found their value", found, rounds * kTogether});
 }
 
@@ -191,7 +191,8 @@ class CacheBench {
         store_(arguments, directory + "/nodes", kNodes) {}
 
   void run() {
-    // Each node caches at most 1,000 values, as in the published results that we compare with.
+    // Limit each node to 1,000 cached values, to match the published benchmark that we compare
+    // with.
     RedisClient(store_.leader()).ask({"CACHE.SET", "default", "ENTRIES", "1000"});
     mixed({"cache_http", "HTTP", 25'000, arguments_.sized(1'000'000U, 60'000, 800)}, Speech::kHttp);
     mixed({"cache_resp", "by RESP", 60'000, arguments_.sized(3'000'000U, 150'000, 800)},
@@ -274,7 +275,7 @@ class CacheBench {
     const Ran missed = run_closed_loop({http}, 1, {keys}, misses);  // a 404 fails the run
     report_.add({"cache_miss_p50", "miss p50 (keyspace) by HTTP, one client",
                  millis_at(missed.took, 500'000), "ms", 1.5, Better::kLower,
-                 "the first read of a key that another node leads"},
+                 "the first read of a key whose leader is another node"},
                 {"keys read back", missed.operations, keys});
   }
 

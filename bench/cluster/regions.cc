@@ -2,9 +2,9 @@
 // bench regions: three nodes that are connected through a relay which delays their traffic, to
 // simulate a round-trip time R between regions.
 //
-// Measurements with R up to 70 ms have no target value; docs/originals.md compares them with the
-// published results of another system. For larger R, the target values are computed from R. Traffic
-// between a client and its node is not delayed.
+// For R above 70 ms, each measurement has a target value that is computed from R. Up to 70 ms there
+// are no targets; docs/originals.md compares those results with the published ones of another
+// system. Traffic between a client and its node is not delayed.
 #include <algorithm>
 #include <atomic>
 #include <thread>
@@ -219,7 +219,7 @@ class Regions {
     std::this_thread::sleep_for(std::chrono::duration<double>(minutes * 60));
     relay_.set_late(0);
     const auto [after, seen] = terms_and_groups();
-    add({"elections", "elections while 0.5 % of the packets are two round trips late",
+    add({"elections", "elections while 0.5 % of the packets are delayed by two round trips",
          (after - before) / minutes, "/min", 1, Better::kLower,
          "idle groups keep sending heartbeats"},
         {"groups reported afterwards", seen, groups});
@@ -246,8 +246,8 @@ class Regions {
         {"values read back", written, seconds.size()});
   }
 
-  // Sends 30 SETs per second without waiting for the responses, until `ends` is true. Returns how
-  // many it sent.
+  // Sends 30 SETs per second, pipelined, until another thread sets `ends`. Then waits for all
+  // responses, and returns the number of SETs.
   static uint64_t write_steadily(uint16_t port, const std::string& value,
                                  const std::atomic<bool>& ends) {
     RedisClient client(port);

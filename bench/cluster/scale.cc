@@ -215,7 +215,7 @@ void measure_sizes(Report& report, const Arguments& arguments, const std::string
     (void)scale.measure(&Scale::keys);  // an unreported first run creates the keys
     cost_us = nodes == 3 ? scale.median_of_keys().cpu_us : cost_us;
     const Scaled keys = scale.median_of_keys();
-    report.add({id + "cost", what + "processor time of a pipelined SET, against 3 nodes",
+    report.add({id + "cost", what + "CPU time of a pipelined SET, relative to 3 nodes",
                 keys.cpu_us / cost_us, "x", 1.3, Better::kLower, cost_note(keys)},
                keys.proof);
     const double predicted = 1e6 / cost_us * groups / std::ceil(groups / nodes);

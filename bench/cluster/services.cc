@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// bench services: locks, queues and the cache over HTTP at 1 to 9 nodes, with the published
-// workloads of another system, which docs/originals.md calls B. Clients connect to any node, as
-// behind a load balancer.
+// bench services: measures locks, queues and the cache over HTTP, on 1 to 9 nodes. The workloads
+// are those published for another system, called "B" in docs/originals.md. Clients connect to any
+// node, as they would behind a load balancer.
 //
 // Each service is first saturated to measure its maximum throughput. Its latency is then measured
 // at the rate that B has published, because the latency of a saturated closed loop only reflects

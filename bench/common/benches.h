@@ -23,10 +23,10 @@ class QuorateStore;
 
 // Part of the kv bench: measures the state machine of one replica, without disk and network.
 void run_kv_state(Report& report, const Arguments& arguments);
-// Part of the kv bench: measures the latency that a client sees while a million keys expire, and
-// during a snapshot. This call only starts a server, which can finish its start-up while other
-// measurements run. The returned function does the measuring. With --quick, the expiry is measured
-// only if --only selects it.
+// Part of the kv bench: starts a server, and returns a function that measures client latency while
+// a million keys expire and during a snapshot. The two steps are separate so that other
+// measurements can run while the server starts. --quick skips the expiry measurement, unless --only
+// selects it.
 [[nodiscard]] std::function<void()> begin_kv_pauses(Report& report, const Arguments& arguments,
                                                     const std::string& directory);
 // Part of the kv bench: measures reads in a program that embeds a follower. See embedded.cc.

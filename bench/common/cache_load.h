@@ -32,7 +32,8 @@ inline Conversation::Heard hear_http(std::string_view answer, std::string_view& 
                                                         : Conversation::Heard::kWrong;
 }
 
-// Checks a RESP response and sets `body` to its value, including the trailing CRLF.
+// Checks that the RESP response is complete and is a string or null. Sets `body` to the bytes after
+// the first line: for a bulk string, the content and the trailing CRLF.
 inline Conversation::Heard hear_resp(std::string_view answer, std::string_view& body) {
   if (resp_size(answer) == 0) {
     return Conversation::Heard::kPart;
@@ -83,8 +84,8 @@ class CacheLoad final : public Conversation {
     question.begun = ++now_;
     question.replaced = replaced_[question.key];
     question.sent = Time::now();
-    // The HTTP and RESP workloads use different keys. Each numbers its writes from 1, so one would
-    // misinterpret the values of the other.
+    // The HTTP and RESP workloads must use different keys. Both store write numbers that start at
+    // 1, so a workload would mistake the other workload's values for its own.
     const std::string key =
         (speech_ == Speech::kResp ? "resp-" : "key-") + std::to_string(question.key);
     if (question.reads) {
@@ -115,9 +116,9 @@ class CacheLoad final : public Conversation {
     ++now_;
     if (question.reads) {
       const size_t write = std::strtoull(std::string(body.substr(0, 20)).c_str(), nullptr, 10);
-      // A read may return no value, or a value left by an earlier workload, only until this
-      // workload first writes the key. This holds even after an eviction, because a cache miss
-      // loads the value from the backing keyspace, and keys are never deleted.
+      // `is_known` is false if the read returned no value, or a value from an earlier workload.
+      // Such a read is stale if this workload has already written the key. Even an evicted key must
+      // return a value, because a cache miss loads it from the backing keyspace.
       const bool is_known = write != 0 && write < acknowledged_.size();
       const bool is_stale =
           is_known ? acknowledged_[write] != 0 && acknowledged_[write] < question.replaced

@@ -78,9 +78,9 @@ class EpollTraffic final : public Traffic {
   bool is_watched_ = true;
 };
 
-// The io_uring implementation. With IORING_SETUP_DEFER_TASKRUN, the kernel touches the clients'
-// buffers only during wait() and send(). The buffers may therefore be freed while receives are
-// still pending.
+// Implements Traffic with io_uring. Destroying this object while receives are pending is safe: with
+// IORING_SETUP_DEFER_TASKRUN, the kernel accesses the clients' buffers only during wait() and
+// send().
 class RingTraffic final : public Traffic {
  public:
   explicit RingTraffic(const std::vector<int>& descriptors) : clients_(descriptors.size()) {

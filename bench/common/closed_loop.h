@@ -44,7 +44,7 @@ struct Extent {
 };
 
 // Hands requests to idle clients at a fixed rate. If no client is idle, the request is sent late.
-// The caller must measure its latency from the time when it was due, so that this delay counts.
+// To include that delay, the caller must measure latency from the request's scheduled send time.
 class FixedRate {
  public:
   explicit FixedRate(double per_second) : per_second_(per_second) {}

@@ -69,7 +69,7 @@ class Channel {
       sent_ = "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + frame(kSettings, 0, 0, "") +
               frame(kWindowUpdate, 0, 0, big_endian(1 << 30));
     }
-    // 0x83 and 0x86 are POST and http in the static table of HPACK.
+    // In HPACK's static table, 0x83 stands for ":method: POST" and 0x86 for ":scheme: http".
     std::string headers = "\x83\x86" + header(":path", method);
     headers += header(":authority", "etcd");
     headers += header("content-type", "application/grpc");

@@ -106,8 +106,9 @@ std::string command_of(const Words& words) {
   return text;
 }
 
-// `left` is the number of RESP values that remain to be skipped. The header of an array adds the
-// array's length to it, so nested arrays need no recursion.
+// Returns the size in bytes of the first RESP reply in `heard`, or 0 if the reply is incomplete.
+// `left` counts the values still to be skipped. Each array adds its length to `left`, so nested
+// arrays need no recursion.
 size_t resp_size(std::string_view heard) {
   size_t at = 0;
   for (int64_t left = 1; left > 0; --left) {
@@ -134,7 +135,7 @@ size_t resp_size(std::string_view heard) {
 RedisClient::~RedisClient() { close(descriptor_); }
 
 void RedisClient::send(std::string_view commands) const {
-  require(send_all(descriptor_, commands), "a client has no connection");
+  require(send_all(descriptor_, commands), "a client could not send its commands to the server");
 }
 
 std::string RedisClient::hear() {

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// Embedded load: closed-loop clients that run on the leader's own event loop, so that no network or
-// thread switch lies between client and leader. This file also has the classes that start the nodes
-// for such a bench.
+// A load generator whose clients run on the leader's own event loop, so that a request needs no
+// network hop or thread switch. Each client waits for a response before its next request (closed
+// loop). This file also has the classes that start the nodes for such a benchmark.
 #pragma once
 
 #include <functional>
@@ -28,8 +28,8 @@ namespace quorate::bench {
 // ("quorate-bench node ..."). The nodes communicate over loopback TCP.
 struct HostOptions {
   uint32_t id = 1;
-  // The cluster consists of nodes 1 to `members`. With 0, this node starts without replicas and
-  // acts as a gateway, which forwards requests to the cluster.
+  // The cluster consists of nodes 1 to `members`. If `members` is 0, this node is a gateway: it
+  // starts without replicas, and forwards requests to an existing cluster.
   uint32_t members = 3;
   uint32_t known = 3;  // a gateway is given the addresses of nodes 1 to `known`
   uint32_t groups = 12;

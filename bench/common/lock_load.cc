@@ -51,8 +51,9 @@ struct Worker {
   std::string heard = {};
 };
 
-// A scheduled release: worker `number` releases its lock at the time `until`. The entry is ignored
-// if the worker has switched to a new owner name in the meantime, which increments its `life`.
+// A scheduled release: worker `number` releases its lock at the time `until`. The release is
+// skipped if `life` no longer equals Worker::life, which grows whenever the worker takes a new
+// owner name.
 struct Stay {
   uint32_t number;
   uint64_t life;
@@ -274,8 +275,8 @@ class LockLoad {
     enter(worker, now);
     inside_.push_back({worker.number, worker.life, now + hold_});
   }
-  // Handles an error response. It is now unknown whether the worker holds the lock, so it continues
-  // under a new owner name.
+  // Handles an error response. The worker cannot know whether it now holds the lock, so it starts
+  // over under a new owner name, which holds no locks.
   void start_over(Worker& worker, const std::string& answer) {
     note_error("a client got an unexpected response: " + answer);
     ++worker.life;

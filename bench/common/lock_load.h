@@ -27,9 +27,9 @@ struct LockLoadOptions {
   double seconds = 3;
   double per_second = 0;       // acquires plus releases; 0: unlimited. Not together with `fault`
   std::string name = "bench";  // prefix for resource and owner names
-  // If set, this is called after a quarter of `seconds` to inject a server failure. Before that, a
-  // failed request fails the run. The load then continues at least until a request that was sent
-  // after the failure is granted.
+  // An optional function that injects a server failure. It is called after a quarter of `seconds`.
+  // The load then continues at least until a request that was sent after the failure is granted.
+  // Any request that fails before the injected failure fails the run.
   std::function<void()> fault = {};
 };
 

@@ -24,8 +24,8 @@ constexpr int kRank = 2;
 // hypervisor may busy-wait through short sleeps and charge that time to the virtual machine. With
 // an interval of 200 us, the core would appear permanently busy and be throttled.
 constexpr Duration kSleep = Duration::millis(1);
-// A wakeup that is late by more than this counts as a suspension. A normal wakeup on an idle core
-// is late by about a tenth of this.
+// If a watchdog thread wakes up late by more than this, the machine is assumed to have been
+// suspended. A normal wakeup on an idle core is about 30 us late.
 constexpr Duration kLate = Duration::micros(300);
 
 bool stay_on(unsigned core) {
@@ -208,7 +208,7 @@ Seen Prober::seen(Instant begin, Instant end, const Standstills* standstills) co
   Seen seen;
   std::vector<Duration> all;
   for (const Probe& probe : probes_) {
-    // Include the probes that were due before the interval but completed within it.
+    // Include every probe that overlaps the interval, even if it was due before `begin`.
     if (probe.due < end && probe.due + probe.took >= begin) {
       const Duration took =
           standstills == nullptr

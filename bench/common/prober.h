@@ -66,7 +66,8 @@ struct Seen {
   Duration longest_write;
 };
 
-// Reads and writes use separate connections, so that a read never waits for a write's sync.
+// The prober sends reads and writes on separate connections, so that a read never queues behind a
+// write that is waiting for a disk sync.
 class Prober {
  public:
   struct Rates {

@@ -118,9 +118,9 @@ class QueueLoad {
     });
   }
   [[nodiscard]] bool has_fault() const { return first_after_fault_ != 0; }
-  // Returns true once the run has produced a result. Normally that takes one acknowledged message.
-  // If a failure is injected, every queue must have recovered from it. On a slow machine, this can
-  // take longer than the configured duration.
+  // Returns true once the run has a result, which normally needs just one acknowledged message. A
+  // run with an injected failure has a result only when every queue has recovered. A slow machine
+  // may need longer than the configured duration to get a result.
   [[nodiscard]] bool has_measured() const {
     return options_.fault ? recovered_.size() == options_.queues : result_.settled > 0;
   }
@@ -389,8 +389,9 @@ class QueueLoad {
     last = now;
     ask(worker, Asked::kSettle);
   }
-  // Marks the worker's messages as acknowledged. This can happen before the producer has received
-  // the confirmation of the enqueue; such a message is never counted in open_.
+  // Marks the worker's messages as acknowledged. A consumer may acknowledge a message before its
+  // producer has received the response to the enqueue. Such a message was never added to the count
+  // of outstanding messages (open_), so it is not subtracted.
   void confirm_settled(QueueClient& worker, Time::time_point now) {
     for (const Taken& taken : worker.taken) {
       Message& message = messages_[taken.number - 1];

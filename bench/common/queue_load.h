@@ -27,16 +27,16 @@ struct QueueLoadOptions {
   // The request rate of an open-loop load. With 0, the load is a closed loop: each client sends its
   // next request as soon as it has a response.
   double per_second = 0;
-  // The number of messages to enqueue before the measurement starts. With such a backlog, consumers
-  // always find a message, and in an open-loop load they send requests at the producers' rate.
-  // Without it, they block until a message arrives.
+  // The backlog: the number of messages to enqueue before the measurement starts. With a backlog,
+  // consumers always find a message, so an open-loop load paces them at the producers' rate.
+  // Without a backlog, consumers block until a message arrives.
   uint32_t stock = 0;
   bool keep = false;   // only enqueue the `stock` messages, and consume nothing
   bool names = false;  // give messages deduplication IDs, so that producers can retry safely
   double seconds = 3;  // how long producers send; consumers then drain the queues
-  // If set, this is called after a quarter of `seconds` to inject a server failure. Producers then
-  // continue at least until each queue has delivered a message that was sent after the failure. If
-  // it is not set, any error, lost connection or duplicate delivery fails the run.
+  // An optional function that injects a server failure. It is called after a quarter of `seconds`.
+  // Producers then continue at least until each queue has delivered a message that was sent after
+  // the failure. Without `fault`, any error, lost connection or duplicate delivery fails the run.
   std::function<void()> fault = {};
 };
 

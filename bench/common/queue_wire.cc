@@ -315,7 +315,7 @@ class AmqpWire final : public QueueWire {
   [[nodiscard]] bool answers_settle() const override { return false; }
 
  private:
-  // Reads exactly one frame, and returns true if it is the method `what`.
+  // Reads exactly one frame, and returns true if it carries the AMQP method whose id is `what`.
   static bool hear(int descriptor, uint64_t what) {
     std::string frame(kHeadBytes, '\0');
     if (recv(descriptor, frame.data(), kHeadBytes, MSG_WAITALL) != kHeadBytes) {

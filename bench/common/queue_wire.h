@@ -72,8 +72,8 @@ class QueueWire {
 
  protected:
   void add_body(uint64_t number, std::string& out) const;
-  // Returns the number in the first message body in `text`, which follows the marker "m=". Returns
-  // UINT64_MAX if there is no marker.
+  // Returns the message number that follows the first marker "m=" in `text`. Returns UINT64_MAX if
+  // there is no marker.
   [[nodiscard]] static uint64_t number_in(std::string_view text);
 
   const size_t bytes_;

@@ -33,7 +33,7 @@ void require(bool holds, std::string_view otherwise) {
 
 Proof::Proof(std::string_view what, uint64_t found, uint64_t expected)
     : text_(std::to_string(found) + " " + std::string(what)) {
-  require(expected > 0, "the workload did nothing that can be verified: 0 " + std::string(what));
+  require(expected > 0, "nothing to verify: the workload produced 0 " + std::string(what));
   require(found == expected, text_ + ", but " + std::to_string(expected) + " were expected");
 }
 

@@ -116,8 +116,8 @@ class Report {
   // Adds the row and prints it immediately, so that a long run shows progress. Fails the run if the
   // value is not finite.
   void add(Row row, const Proof& proof);
-  // Adds one row for each value of a single workload. These rows have no target value, and their
-  // IDs are "<prefix>_<name of the value>".
+  // Reports several measurements of one workload, with one row per element of `values`. These rows
+  // have no target, and their IDs are "<prefix>_<name of the value>".
   void add_values(const std::string& prefix, const std::string& what,
                   const std::vector<NamedValue>& values, const Proof& proof);
   // Adds a row that was not measured, with the reason.

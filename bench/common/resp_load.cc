@@ -126,7 +126,7 @@ void add_ratio(Report& report, Row row, const std::vector<Measured>& measured) {
     return report.skip(row.id, row.what, note);
   }
   std::snprintf(note, sizeof(note),
-                "%.0f/s against %.0f/s; p50 %.2f and %.2f ms; server CPU %.1f and %.1f us each",
+                "%.0f/s against %.0f/s; p50 %.2f and %.2f ms; server CPU %.1f and %.1f us/op",
                 ours.per_second, theirs.per_second, ours.p50_ms, theirs.p50_ms, ours.cpu_us,
                 theirs.cpu_us);
   row.value = ours.per_second / theirs.per_second;

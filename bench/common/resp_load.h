@@ -39,11 +39,10 @@ struct Measured {
   Proof proof;
 };
 
-// Runs the workloads of all sides in alternation, and returns one result for each side.
+// Benchmarks the servers in `sides`, which take turns. Returns one result for each server.
 [[nodiscard]] std::vector<Measured> by_turns(const Arguments& arguments, std::vector<Side> sides);
-// Adds a row whose value is our throughput (measured[0]) divided by the other server's
-// (measured[1]). If there is only one result, the other server is not installed and the row is
-// skipped.
+// Reports Quorate's throughput (measured[0]) divided by the other server's (measured[1]). If the
+// other server is not installed, `measured` has one element and the row is marked as skipped.
 void add_ratio(Report& report, Row row, const std::vector<Measured>& measured);
 
 // ---- workloads of a single Redis command --------------------------------------------------------
@@ -69,7 +68,7 @@ struct Workload {
   uint32_t pipeline = 1;
 };
 
-// Empties the server with FLUSHALL, stores the workload's initial data, and returns its Side.
+// Prepares a server for a comparison: runs FLUSHALL and stores the workload's initial data.
 [[nodiscard]] Side side_of(const Store& store, const Workload& workload);
 // Runs the workload against `ours` and, unless it is null, against `redis`. Returns the results in
 // that order.

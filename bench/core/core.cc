@@ -73,9 +73,9 @@ class CoreBench {
   double put64_ = 0;  // result of put64(), if it has run
 };
 
-// In the following measurements all cluster members are child processes, mostly so that they can be
-// killed. The client sends its requests through a gateway: a node in this process that has no
-// replicas and forwards each request to the leader.
+// In the following measurements every cluster member runs as a child process, mainly so that the
+// bench can kill members. The client sends its requests through a gateway: a node in this process
+// that has no replicas and forwards each request to the leader.
 
 namespace {
 
@@ -219,8 +219,8 @@ void announce(Host& joining, const HostOptions& options) {
   joining.placement->propose(knock, [](const meta::Answer&) {});
 }
 
-// Returns true if the node is a voter in every data group, knows its leader, and has applied all
-// entries that it knows to be committed.
+// Returns true if the node has caught up in every data group: the node is a voter, knows the
+// group's leader, and has applied all entries up to its commit index.
 bool holds_everything(Host& host) {
   for (uint32_t g = 1; g <= host.node->groups(); ++g) {
     const node::Group* const group = host.node->group(GroupId(g));
@@ -261,7 +261,7 @@ void CoreBench::failover() {
   add({"failover_p50", "leader killed (-9), until the client's first committed write, p50",
        latency.p50_us / 1000, "ms", 450, Better::kLower, note},
       proof);
-  add({"failover_p99", "the same, p99", latency.p99_us / 1000, "ms", 1000, Better::kLower, note},
+  add({"failover_p99", "failover, p99", latency.p99_us / 1000, "ms", 1000, Better::kLower, note},
       proof);
 }
 
@@ -291,8 +291,8 @@ void CoreBench::idle() {
   add({"idle_groups_cpu", "idle groups on 3 nodes, share of one core per node", used * 100, "%", 2,
        Better::kLower, note},
       proof);
-  add({"idle_groups_mb", "the same, resident memory of the largest node", large.resident_mb(), "MB",
-       100, Better::kLower, note},
+  add({"idle_groups_mb", "idle groups, highest RSS of any node", large.resident_mb(), "MB", 100,
+       Better::kLower, note},
       proof);
 }
 
@@ -310,7 +310,7 @@ void CoreBench::restart() {
   }
   const Proof proof = find_keys(*cluster.host, cluster.stored, cluster.value);
   const double seconds = static_cast<double>((cluster.host->clock.now() - begun).micros()) / 1e6;
-  add({"restart_s", "all 3 nodes killed and started: until every group answers a linearizable read",
+  add({"restart_s", "restart of all 3 killed nodes, until every group serves a linearizable read",
        seconds, "s", 2, Better::kLower, std::to_string(keys) + " keys of 100 B"},
       proof);
 }
@@ -355,12 +355,12 @@ void CoreBench::catch_up() {
     held += joining.node->group(id)->view().machine_bytes;
   }
   char note[200];
-  std::snprintf(note, sizeof(note), "%.0f MB held; meanwhile %s", static_cast<double>(held) / 1e6,
+  std::snprintf(note, sizeof(note), "%.0f MB held; client: %s", static_cast<double>(held) / 1e6,
                 writer.note().c_str());
   const double bar = 15.0 * megabytes / 1024;
   add({"catchup_s",
        "time for a third node to join and replicate " + std::to_string(megabytes) +
-           " MB as a voter of every group (bar: 15 s for 1,024 MB, in proportion)",
+           " MB as a voter of every group (target: 15 s per 1,024 MB)",
        seconds, "s", bar, Better::kLower, note},
       find_keys(joining, cluster.stored, cluster.value, {state::Consistency::kEventual, {}}));
 }
@@ -388,8 +388,8 @@ void CoreBench::put1() {
   const double p50 = static_cast<double>(result.latency.quantile(500'000)) / 1000.0;
   char text[160];
   std::snprintf(text, sizeof(text),
-                "; fdatasync p50 %.0f p99 %.0f us; baseline quorum write %.0f us = %.2f x", base,
-                sync.p99_us, bare.p50_us, base > 0 ? bare.p50_us / base : 0);
+                "; fdatasync p50 %.0f p99 %.0f us; baseline quorum write %.0f us = %.2f syncs",
+                base, sync.p99_us, bare.p50_us, base > 0 ? bare.p50_us / base : 0);
   add({"put1_p50_x", "one client, durable put, 3 nodes, p50 as a multiple of fdatasync p50",
        p50 / base, "x", 2.4, Better::kLower, result.note() + text},
       *result.proof);
@@ -485,7 +485,7 @@ void CoreBench::lease_reads() {
   char text[120];
   std::snprintf(text, sizeof(text), "%.2f %% of the reads found no valid lease",
                 100.0 * static_cast<double>(refused) / static_cast<double>(reads));
-  add({"lease_reads", "linearizable gets by lease, in the leader's process, slot lookup included",
+  add({"lease_reads", "linearizable lease reads in the leader's process, including slot lookup",
        static_cast<double>(reads - refused) / seconds, "op/s", 3'000'000, Better::kHigher, text},
       {"reads that found their key", found, reads - refused});
 }
@@ -495,10 +495,10 @@ void CoreBench::scale() {
   const double three = arguments_.quick && put64_ > 0 ? put64_ : load64(3, 12).per_second();
   const LoadResult five = load64(5, 12);
   const LoadResult seven = load64(7, 12);
-  add({"scale5", "put64 with 5 nodes against 3 nodes", five.per_second() / three, "x", 0.55,
+  add({"scale5", "put64 throughput, 5 nodes / 3 nodes", five.per_second() / three, "x", 0.55,
        Better::kHigher, five.note()},
       *five.proof);
-  add({"scale7", "put64 with 7 nodes against 3 nodes", seven.per_second() / three, "x", 0.4,
+  add({"scale7", "put64 throughput, 7 nodes / 3 nodes", seven.per_second() / three, "x", 0.4,
        Better::kHigher, seven.note()},
       *seven.proof);
 }
@@ -532,7 +532,7 @@ void CoreBench::many_groups() {
   report("groups4096_x",
          "4096 clients, 128 B: throughput with 48 groups divided by that with 4096 groups",
          base.few, wide.few);
-  report("groups4096_busy_x", "the same with 16384 clients: four commands for each of 4096 groups",
+  report("groups4096_busy_x", "16384 clients: throughput ratio of 48 groups to 4096 groups",
          base.many, wide.many);
 }
 

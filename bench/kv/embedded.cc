@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // bench embedded: the latency of put, get, delete and touch for one caller on the thread of a node
-// (Database::run_on_loop), in clusters of 1, 3, 5 and 7 nodes that share the machine's cores. The
-// blocking calls of Database add two thread switches to this.
+// (Database::run_on_loop), in clusters of 1, 3, 5 and 7 nodes that share the machine's cores. A
+// blocking call of Database from another thread would take two thread switches longer.
 //
 // Each cluster size is measured with and without syncing the log. The report includes the latency
 // of one sync, which is the lower bound for a synced write, and the rates of many concurrent
@@ -37,7 +37,8 @@ void require_ok(const Status& status) {
   }
 }
 
-// Runs closed-loop callers on the node's event loop.
+// Simulates concurrent callers on the node's event loop. Each caller sends its next request when
+// the previous request has completed.
 class Caller {
  public:
   using Answered = std::function<void(const Status& status, uint64_t keys)>;
@@ -276,10 +277,10 @@ void measure_embedded_sizes(Report& report, const Arguments& arguments,
 // These measurements time reads by an application that embeds a follower, on that node's thread.
 // The other two nodes are separate processes, and one of them leads every group.
 //
-// An eventual read uses the local replica as it is. A bounded read uses the local replica while it
-// is provably no more than kBound behind the leader; otherwise the read asks the leader, which
-// renews that guarantee. Reads at the consistency level `follower` always wait for the leader, and
-// are not measured.
+// An eventual read uses the local replica, however stale it is. A bounded read uses the local
+// replica if that is known to lag the leader by at most kBound. If not, the read contacts the
+// leader, after which bounded reads are local again for a while. Reads at the consistency level
+// `follower` always wait for the leader, and are not measured.
 
 constexpr uint32_t kLeader = 2;
 constexpr size_t kKeysAtOnce = 500;
@@ -309,7 +310,8 @@ class FollowerReads {
     }
   }
 
-  // Stores the keys, and waits until this node is a follower in every group and has all of them.
+  // Waits until this node is a follower in every group. Then stores the keys, and waits until they
+  // are replicated to this node.
   void prepare() {
     host_.await("the node to become a follower", [this] { return follows(); });
     store();
@@ -444,7 +446,7 @@ void run_kv_reads(Report& report, const Arguments& arguments, const std::string&
 int run_embedded(const Arguments& arguments) {
   return run_bench(
       arguments,
-      "callers on the thread of the leader; the other nodes are processes on this machine",
+      "callers run on the leader's thread; the other nodes are processes on this machine",
       [&arguments](Report& report, const std::string& directory) {
         report.header();
         if (arguments.wants("bare")) {

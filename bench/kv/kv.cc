@@ -219,8 +219,8 @@ class Sessions {
 
 std::vector<SessionResult> run_sessions(uint16_t port, const SessionLoad& load) {
   std::vector<SessionResult> results;
-  // Run the clients on a separate thread. If the main thread took the real-time priority, the
-  // servers that it starts later would inherit it.
+  // Run the clients on a separate thread. The clients use real-time scheduling, and servers started
+  // later would inherit that setting from the main thread.
   std::thread client([&] {
     // Use a real-time priority, so that the clients do not compete with the servers for a core.
     // Real clients would run on other machines.
@@ -286,13 +286,13 @@ class KvBench {
       return;
     }
     if (redis_ == nullptr) {
-      return report_.skip("set1_p50_3", kWhat, "the server to compare with is not in PATH");
+      return report_.skip("set1_p50_3", kWhat, "redis-server is not in PATH");
     }
     Workload workload = set_workload();
     workload.clients = 1;
     const std::vector<Measured> both = beside_redis(arguments_, *three_, redis_.get(), workload);
     char note[120];
-    std::snprintf(note, sizeof(note), "p50 %.3f against %.3f ms, p99 %.3f against %.3f ms",
+    std::snprintf(note, sizeof(note), "p50 %.3f ms (Redis %.3f), p99 %.3f ms (Redis %.3f)",
                   both[0].p50_ms, both[1].p50_ms, both[0].p99_ms, both[1].p99_ms);
     report_.add(
         {"set1_p50_3", kWhat, both[0].p50_ms / both[1].p50_ms, "x", 2, Better::kLower, note},
@@ -313,9 +313,9 @@ class KvBench {
     const Measured one = beside_redis(arguments_, *one_, nullptr, single).front();
     const Measured batch = beside_redis(arguments_, *one_, nullptr, many).front();
     char note[120];
-    std::snprintf(note, sizeof(note), "%.0f keys/s against %.0f keys/s",
+    std::snprintf(note, sizeof(note), "MSET %.0f keys/s, SET %.0f keys/s",
                   batch.per_second * kBatchKeys, one.per_second);
-    report_.add({"put_many_x", "MSET of 500 against SET, keys a second, one connection, 1 node",
+    report_.add({"put_many_x", "keys/s of 500-key MSET relative to SET, one connection, 1 node",
                  batch.per_second * kBatchKeys / one.per_second, "x", 20, Better::kHigher, note},
                 batch.proof);
   }

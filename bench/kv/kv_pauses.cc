@@ -86,8 +86,8 @@ std::string told(const char* when, const Seen& seen) {
   return text;
 }
 
-// Returns the pause in milliseconds: by how much the longest latency in `with` exceeds that in the
-// baseline `without`. The larger of the values for reads and for writes counts.
+// Returns the pause in milliseconds: the longest latency in `with` minus the longest latency in the
+// baseline `without`. Reads and writes are compared separately, and the larger pause is returned.
 double pause_ms(const Seen& with, const Seen& without) {
   return std::max({millis_of_pause(with.longest_read - without.longest_read),
                    millis_of_pause(with.longest_write - without.longest_write), 0.0});
@@ -230,8 +230,8 @@ class SnapshotPause {
     return false;
   }
 
-  // Returns the intervals of the snapshots that started during this call. A snapshot in progress is
-  // recognized by its ".new" file.
+  // Returns the start and end time of each snapshot that started during this call. A snapshot in
+  // progress is recognized by its ".new" file.
   [[nodiscard]] std::vector<Span> watch_snapshots() const {
     const Instant begin = clock_.now();
     std::vector<Span> made;
@@ -253,7 +253,8 @@ class SnapshotPause {
     return made;
   }
 
-  // Combines several intervals into one result, by taking the median of each latency field.
+  // Combines several measurements into one. Each latency field of the result is the median of that
+  // field over all measurements.
   static Seen middle_of(const std::vector<Seen>& seen) {
     const auto middle = [&seen](Duration Seen::*part) {
       std::vector<Duration> parts;
@@ -270,9 +271,9 @@ class SnapshotPause {
     return result;
   }
 
-  // Returns two sets of median latencies: during the snapshots, and in equally long intervals just
-  // before them. If `standstills` is given, the time for which the machine was suspended is
-  // subtracted.
+  // Returns the latencies during a snapshot (first), and in an equally long interval just before it
+  // (second). Each value is the median over all snapshots in `made`. If `standstills` is given, the
+  // latencies exclude the time for which the machine was suspended.
   static std::pair<Seen, Seen> compare(const Prober& prober, const std::vector<Span>& made,
                                        const Standstills* standstills) {
     std::vector<Seen> with;

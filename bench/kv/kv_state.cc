@@ -24,8 +24,8 @@ constexpr size_t kKeyBytes = 16;
 constexpr size_t kStateValueBytes = 100;
 constexpr Stamp kBegin = Stamp::from_millis(1'000'000'000);
 
-// Records the wall time of each step, and the longest thread CPU time of any step. The two differ
-// if other programs compete for the core.
+// Records the wall time of each step, and the longest CPU time of any step. Unlike wall time, CPU
+// time does not grow when other programs compete for the core.
 class Steps {
  public:
   template <class F>
@@ -85,8 +85,8 @@ class StateBench {
                       {kBegin, Index(++index_)});
   }
 
-  // Counts the keys that are still stored. It reads at the time kBegin, when no key has expired
-  // yet, so a key is missing only if it was really removed.
+  // Counts the keys that are still stored, including expired keys that were not removed yet. To see
+  // those too, it reads with the timestamp kBegin, which is before all expiry times.
   [[nodiscard]] uint64_t count_found(const kv::State& state, size_t keys) const {
     uint64_t found = 0;
     for (size_t number = 0; number < keys; ++number) {
@@ -178,8 +178,8 @@ class StateBench {
           proof);
     }
     if (arguments_.wants("kv_expiry_step")) {
-      report_.add({"kv_expiry_step", "longest step during that expiry", steps.longest() / 1'000,
-                   "ms", 5, Better::kLower, note},
+      report_.add({"kv_expiry_step", "longest step of a mass expiry", steps.longest() / 1'000, "ms",
+                   5, Better::kLower, note},
                   proof);
     }
   }

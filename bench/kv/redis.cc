@@ -310,8 +310,8 @@ class RedisBench {
         client.send(command_of({"BLPOP", digits_of(at), "0"}));
       }
     }
-    // Each BLPOP is tried once before it blocks, which costs one log entry. Start counting only
-    // after those entries.
+    // A BLPOP may write a log entry before it blocks. So start counting entries only after the
+    // clients have had time to block.
     const std::chrono::milliseconds time(arguments_.sized(2'000, 1'000, 20));
     std::this_thread::sleep_for(time / 2);
     const double before = three_->metric(leader, kApplied);
@@ -328,7 +328,7 @@ class RedisBench {
                  "log entries while " + std::to_string(count) + " clients block or subscribe",
                  entries, "", 0, Better::kLower,
                  "in " + std::to_string(time.count()) + " ms; " +
-                     std::to_string(std::lround(before - at_first)) + " while they began to wait"},
+                     std::to_string(std::lround(before - at_first)) + " more during client setup"},
                 {"clients woken afterwards", woken, count});
   }
 
@@ -392,9 +392,9 @@ class RedisBench {
   }
 
   // Measures the memory per element of each collection type, on a new node each time. It waits
-  // until the node is idle, because a snapshot in progress keeps old data alive. The result is the
-  // size of the state machine. The resident size also includes log buffers, so it appears only in
-  // the note.
+  // until the node is idle, because a snapshot in progress keeps old data alive. The result is
+  // based on the size of the state machine. The process's RSS includes log buffers, so it is
+  // reported only as a remark beside the result.
   void memory() {
     const uint64_t elements = arguments_.sized(1'000'000, 50'000, 1'000);
     for (const Collection* const type : {&kList, &kSet, &kHash, &kSorted, &kStream}) {

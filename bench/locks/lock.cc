@@ -206,11 +206,11 @@ class LockBench {
     }
   }
 
-  // Checks that the deadlock detector reports no false deadlocks. In each round, A waits for a lock
-  // that B holds in one lock domain. B releases it and immediately requests a lock that A holds in
-  // another domain. A detector that reads the domains one after the other could see a cycle that
-  // never existed. Deadlock detection starts only after a request has waited for a while, so the
-  // rounds vary how long A waits in order to hit that moment.
+  // Checks that the deadlock detector reports no false deadlocks. In each round, client A waits for
+  // a lock that client B holds. B releases that lock, and immediately requests a lock that A holds
+  // in another lock domain. A detector that reads the domains one after the other could see both
+  // waits, although they never overlapped. The rounds vary how long A waits, so that B's release
+  // sometimes happens just while the detector runs.
   void no_deadlocks() {
     if (!arguments_.wants("lock_deadlocks_false")) {
       return;
@@ -294,8 +294,8 @@ class LockBench {
     }
     add_ratio(report_,
               {"lock_redis_x",
-               "100 clients, a lock each, operations against Redis's SET NX PX (appendfsync)", 0,
-               "", 0.5, Better::kHigher, ""},
+               "100 clients, a lock each, throughput relative to Redis SET NX PX with fsync", 0, "",
+               0.5, Better::kHigher, ""},
               measured);
   }
 
@@ -312,12 +312,11 @@ class LockBench {
       sides.push_back(etcd_locks(etcd, 100));
       measured.push_back(by_turns(arguments_, std::move(sides)).front());
     }
-    add_ratio(
-        report_,
-        {"lock_etcd_x",
-         "100 clients, a lock each, locks and unlocks by RESP, against etcd's 3 nodes by gRPC", 0,
-         "", 2, Better::kHigher, ""},
-        measured);
+    add_ratio(report_,
+              {"lock_etcd_x",
+               "100 clients, a lock each, throughput over RESP relative to a 3-node etcd over gRPC",
+               0, "", 2, Better::kHigher, ""},
+              measured);
   }
 
   Measured own_locks() {

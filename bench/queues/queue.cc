@@ -100,7 +100,7 @@ class QueueBench {
     char text[200];
     std::snprintf(text, sizeof(text),
                   "send p50 %.2f p99 %.2f ms; from send to consumer p50 %.2f p99 %.2f ms; servers' "
-                  "CPU %.0f us each",
+                  "CPU %.0f us per message",
                   millis_at(result.enqueue, kMedianPart), millis_at(result.enqueue, kTailPart),
                   millis_at(result.delivery, kMedianPart), millis_at(result.delivery, kTailPart),
                   server_cpu_us_);
@@ -209,7 +209,7 @@ class QueueBench {
                   static_cast<unsigned long long>(result.doubles),
                   static_cast<unsigned long long>(result.cut));
     report_.add({"queue_killed_gap",
-                 "one node killed: recovery (the longest time without a delivery of any queue)",
+                 "one node killed: recovery (the longest that any one queue delivered nothing)",
                  result.longest_gap_ms, "ms", 1'000, Better::kLower, note},
                 result.proof());
   }

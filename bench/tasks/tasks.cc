@@ -136,7 +136,7 @@ class TaskBench {
     const auto [half, max] = time_millis(times, exec_true);
     const double start = time_millis(times, [] { (void)run_quorate({"version"}); }).first;
     char note[100];
-    std::snprintf(note, sizeof(note), "p99 %.1f ms; start and end of the client's process %.1f ms",
+    std::snprintf(note, sizeof(note), "p99 %.1f ms; client startup and exit alone take %.1f ms",
                   max, start);
     report_.add({"task_exec", "quorate exec -- true with a waiting worker, p50", half, "ms", 15,
                  Better::kLower, note},

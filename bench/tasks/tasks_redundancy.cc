@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 // bench redundancy: measures the task service as a coordinator of distributed tests, at several
 // cluster sizes. docs/originals.md compares the results with those of another coordinator, and the
-// clients use HTTP endpoints that are compatible with that system. The ID of a result consists of
-// its table (a group of measurements, such as "batch"), the number of nodes, and a name.
+// clients use HTTP endpoints that are compatible with that system. A result's ID has three parts:
+// the kind of measurement (such as "batch"), the number of nodes, and a name.
 #include <algorithm>
 #include <cmath>
 #include <map>
@@ -196,8 +196,8 @@ class RedundancyBench {
 
   // ---- batching and concurrency -----------------------------------------------------------------
 
-  // Send fewer requests for larger batch sizes. Otherwise their tasks would fill the cluster's
-  // memory and affect the later measurements.
+  // Measures task submission at several batch sizes. Larger batches get fewer requests, so that
+  // their tasks do not fill the cluster's memory and affect later measurements.
   void measure_batches() {
     for (const uint64_t size : {1U, 10U, 50U, 100U, 500U}) {
       const uint64_t requests =

@@ -23,8 +23,8 @@ void Watch::State::deliver(Change change) {
 
 void Watch::State::move_to(const std::string& cursor) {
   const std::lock_guard lock(mutex_);
-  // Advance the cursor only if the queue is empty. Otherwise a watch that resumes from this cursor
-  // would skip the changes that are still queued.
+  // Advance the cursor only if the application has read all queued changes. A watch that resumes
+  // from the new cursor would skip any unread changes.
   given_ = changes_.empty() ? cursor : given_;
 }
 

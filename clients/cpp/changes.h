@@ -26,9 +26,9 @@ class Watch::State {
   // Advances the cursor without delivering a change. This is used when the node has processed log
   // entries that do not affect the watched keys.
   void move_to(const std::string& cursor);
-  // Returns false while the queue is full. on_room() is called once it has drained to half.
+  // Returns false while the queue is full. on_room() is called once the queue is half empty again.
   [[nodiscard]] bool takes_more();
-  // Ends the watch. If it is called again, the first status is kept.
+  // Ends the watch with `status`. A watch that has already ended keeps its first status.
   void end_with(const Status& status);
 
   // ---- for the application, on any thread -------------------------------------------------------

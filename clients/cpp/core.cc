@@ -16,9 +16,9 @@ namespace asio = boost::asio;
 constexpr auto kSweep = std::chrono::milliseconds(10);
 constexpr auto kIdleSweep = std::chrono::seconds(1);
 constexpr auto kSlotsEvery = std::chrono::seconds(5);
-// The delay before the first KV.SLOTS request, for a client that sends all calls to one node, as a
-// lock session does. Such a client needs KV.SLOTS only to find nodes to fail over to, and most
-// sessions end before this delay is over.
+// A client that sends all calls to one node, such as a lock session, waits this long before it asks
+// for the cluster's nodes (KV.SLOTS). It needs the other nodes only for failover. Most sessions end
+// sooner, and so never send that request.
 constexpr auto kNodesFirst = std::chrono::seconds(1);
 constexpr auto kNodesEvery = std::chrono::minutes(1);
 // A frozen node keeps its connections open, so a blocking call could wait on it without noticing.
@@ -157,9 +157,8 @@ void Core::submit(RequestRef request) {
     first = new_.empty();
     new_.push_back(std::move(request));
   }
-  // Wake the I/O thread only if the queue was empty; otherwise a wake-up is already pending. An
-  // idle client checks for timeouts less often, so sweep() is called to restore the normal
-  // interval.
+  // Wake the I/O thread, unless an earlier request in the queue has already done so. If the client
+  // was idle, its timeout checks have slowed down, and sweep() restores their normal interval.
   if (first) {
     asio::post(loop_, [this] {
       take_new();
@@ -187,7 +186,7 @@ void Core::take_new() {
 size_t Core::node_for(const Request& request) {
   links_.resize(router_.nodes().size());
   size_t number = router_.pick(request.slot, request.tries);
-  // A node that has just failed is skipped if there is another.
+  // Prefer a node whose connection has not failed recently.
   for (size_t i = 0; i < links_.size() && !router_.stays(); ++i) {
     if (links_[number] == nullptr || links_[number]->rests_until() <= now()) {
       break;
@@ -298,10 +297,10 @@ void Core::on_reply(const RequestRef& request, Parsed reply) {
     request->deadline = Time::max();
     return request->stream->on_event(std::move(*reply));
   }
-  // Enable node discovery for a client that sends all calls to one node, such as a lock session.
-  // From this machine, an address that the cluster advertises might reach an unrelated server,
-  // which would then receive our credentials. So discover nodes only if TLS verifies their
-  // identity, or if we send no credentials.
+  // A client that sends all calls to one node, such as a lock session, now schedules the discovery
+  // of other nodes for failover. A discovered address might lead to an unrelated server, which must
+  // not get our credentials. So discovery is enabled only if TLS verifies the server, or if we send
+  // no credentials.
   if (reply.ok() && slots_due_ == Time::max() && (options_.tls || settings_.greetings == 0)) {
     slots_due_ = now() + kNodesFirst;
   }
@@ -314,8 +313,8 @@ void Core::on_reply(const RequestRef& request, Parsed reply) {
     return end(request, std::move(reply));
   }
   request->doubtful = request->doubtful || !was_not_done;
-  // `reached` means that the request may have been executed. An error response rules that out,
-  // unless the outcome of this attempt or an earlier one is unknown (`doubtful`).
+  // This attempt has failed. So the request can have been executed (`reached`) only if some attempt
+  // so far has ended with an unknown outcome (`doubtful`).
   request->reached = request->doubtful;
   router_.leave(request->node);
   retry(request, reply.status());

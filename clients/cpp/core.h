@@ -41,7 +41,8 @@ class Core final : public Link::Owner {
 
   // May be called on any thread.
   void submit(RequestRef request);
-  // resume() continues reading a watch whose queue has room again. drop() cancels a call.
+  // resume() continues reading from a watch's connection, which was paused because the watch's
+  // event queue was full. drop() cancels a call.
   void resume(const RequestRef& request);
   void drop(const RequestRef& request);
   // Returns a new idempotency key for a write, unique among all clients.
@@ -50,8 +51,8 @@ class Core final : public Link::Owner {
   [[nodiscard]] std::vector<Address> nodes();
   // Returns the hash slot for routing a call that covers a key prefix, such as a scan, or -1 if any
   // node will do. For an empty prefix, the result depends on the keyspace:
-  // - A named keyspace uses slot 0. If it is stored in one Raft group, any slot leads to its
-  //   leader.
+  // - A named keyspace uses slot 0. If the keyspace is stored in one Raft group, every slot routes
+  //   to that group's leader.
   // - The default keyspace uses -1, because its keys may be spread over all groups.
   [[nodiscard]] int slot_of_all(std::string_view prefix) const;
 

@@ -143,8 +143,8 @@ Result<std::vector<IndexInfo>> as_indexes(Reply reply) {
 
 // ---- requests -----------------------------------------------------------------------------------
 
-// Returns one key of the transaction, to choose the node. Any key will do, because all must be in
-// one group.
+// Returns a key by which the transaction is routed to a node. Any of its keys will do, because they
+// must all be in the same Raft group.
 std::string_view key_of(const Txn& txn) {
   if (!txn.compares.empty()) {
     return txn.compares.front().key;

@@ -3,8 +3,9 @@
 // together, and the replies arrive in the same order.
 //
 // A link connects when it has something to send. If the connection breaks, or a reply is
-// outstanding for too long, the link returns all its requests to its owner. It can be used again at
-// once, but the owner should prefer other nodes until rests_until().
+// outstanding for too long, the link returns all its requests to its owner. The link can be used
+// again at once, but the owner should prefer other nodes during a backoff period, which ends at
+// rests_until().
 #pragma once
 
 #include <boost/asio/io_context.hpp>
@@ -39,8 +40,8 @@ class Stream {
   virtual void on_event(Reply event) = 0;
   // Backpressure: if this returns false, the connection is not read until Core::resume().
   [[nodiscard]] virtual bool has_room() = 0;
-  // Returns the command that starts the stream. After a reconnect, it resumes where the stream
-  // ended.
+  // Returns the command that starts the stream. After a reconnect, the returned command resumes the
+  // stream where it was interrupted.
   [[nodiscard]] virtual std::string command() = 0;
 };
 
@@ -53,7 +54,8 @@ struct Request {
 
   std::string bytes;
   // The offset in `bytes` just after the prefix "ONCE id", which carries the idempotency key. A
-  // retry inserts "AGE ms" here. Zero if the request has no idempotency key.
+  // retry inserts "AGE ms" here, the time since the first attempt. Zero if the request has no
+  // idempotency key.
   size_t behind_id = 0;
   size_t words = 0;  // number of arguments in `bytes`; a retry needs it to add AGE
   int slot = -1;     // hash slot of its key; -1: any node
@@ -62,10 +64,10 @@ struct Request {
   Time deadline;
   UniqueFunction<void(Parsed)> done;  // called once with the result, and empty afterwards
   std::shared_ptr<Stream> stream;     // set for a watch; `done` then reports only its end
-  // How long the command may block at the node. Its connection serves nothing else meanwhile.
+  // How long the command may block at the node. No other request uses the connection meanwhile.
   std::chrono::milliseconds waits{};
-  // The connection is dropped if the node is silent for this long. This applies only if it is
-  // shorter than the connection's own limit.
+  // A read timeout for this request: the connection is dropped if the node sends nothing for this
+  // long. It can shorten the connection's timeout (Settings::silence_max), but cannot extend it.
   std::chrono::nanoseconds silence_max = std::chrono::nanoseconds::max();
   // If set, decides whether an error is retried, in place of the default rule in core.cc.
   bool (*passes)(const Status& error) = nullptr;
@@ -73,8 +75,8 @@ struct Request {
   // ---- the state of its attempts
   int tries = 0;
   size_t node = 0;  // the node of the last attempt
-  // The time at which the request was first sent, or zero. It is used to compute the AGE argument
-  // of a retry. This clock keeps running while the machine is suspended.
+  // The time at which the request was first sent, or zero. A retry reports the time since then in
+  // its AGE argument. LeaseClock keeps running while the machine is suspended.
   client::LeaseClock::time_point begun;
   bool reached = false;   // some attempt may have been executed
   bool doubtful = false;  // an earlier attempt has an unknown outcome
@@ -102,7 +104,7 @@ class Link : public std::enable_shared_from_this<Link> {
                          bool refused) = 0;
   };
 
-  // The owner must call close() before it is destroyed.
+  // `owner` must call close() on this Link before `owner` is destroyed.
   Link(boost::asio::io_context& loop, std::string host, std::string port, const Settings& settings,
        Owner& owner);
 
@@ -143,7 +145,8 @@ class Link : public std::enable_shared_from_this<Link> {
       action(wire_->socket);
     }
   }
-  // Wraps a completion handler so that it runs only if the connection has not been replaced.
+  // Wraps an I/O completion handler. The handler is skipped if the Link has dropped or replaced the
+  // socket since the operation began.
   template <class Then>
   [[nodiscard]] auto guarded(Then then);
 

@@ -47,8 +47,8 @@ Status Backend::give_back(const Return& what) {
     return status;
   }
   // The idempotency key has expired, so the cluster cannot say whether the release was applied.
-  // Check the lock's hold count instead. If it is still above `what.kept`, the count expected after
-  // the release, send the release again with a new key.
+  // Find out by reading the lock's hold count, which the release lowers to `what.kept`. If the
+  // count is still higher, send the release again with a new idempotency key.
   uint64_t left = 0;
   std::string after;
   for (bool more = true; more;) {
@@ -153,7 +153,8 @@ Owner owner_of(const lock::OwnerDetails& details) {
   return now;
 }
 
-// The command needs no lease, because the session set the lease when it created the lock owner.
+// Builds the Acquire command for `claim`. The lease duration is left unset, because the session
+// already set it when creating the lock owner.
 lock::Acquire acquire_of(const Claim& claim, const lock::OwnerRef& who) {
   lock::Acquire acquire{.who = who, .wait = claim.wait, .ticket = lock::Ticket(claim.ticket)};
   for (const Item& item : claim.items) {

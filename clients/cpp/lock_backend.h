@@ -114,8 +114,9 @@ class Backend {
   // granted, and otherwise 0.
   [[nodiscard]] virtual Result<uint64_t> resolve_claim(const Claim& claim) = 0;
   [[nodiscard]] virtual Result<uint64_t> downgrade(const std::string& name) = 0;
-  // Releases a lock. The call can be retried safely at any time during the lease. Even if its
-  // idempotency key has expired, the lock's hold count shows whether the release was applied.
+  // Releases a lock. The call can be retried safely at any time during the lease. If the
+  // idempotency key has expired, the backend compares the lock's hold count with `what.kept` to
+  // find out whether the release was already applied.
   [[nodiscard]] Status give_back(const Return& what);
 
   // info(), list() and break_lock() work like those of LockSession.
@@ -136,8 +137,8 @@ class Backend {
   [[nodiscard]] Result<Fate> fate_of(const Claim& claim, Asker asker);
   // Recovers a lock request whose idempotency key has expired in the cluster. Returns the fencing
   // token if the lock was granted. Otherwise returns 0 and prepares `claim` to be sent again, with
-  // a new key and the remaining wait time. If the request is still queued, `claim` also gets its ID
-  // (ticket), so that it keeps its place in the queue.
+  // a new idempotency key and the remaining wait time. If the request is still queued, `claim` also
+  // gets its ID (ticket), so that it keeps its place in the queue.
   //
   // Fails with kTimeout at the deadline `end`, or with kUnknownOutcome if no node has responded.
   [[nodiscard]] Result<uint64_t> resume(Claim& claim, client::LeaseClock::time_point end,
@@ -227,7 +228,7 @@ class VerbBackend : public Backend {
         .status();
   }
   [[nodiscard]] lock::OwnerRef who() const { return {domain_, owner_}; }
-  // Calls `use` with the Acquire or Upgrade for the claim, and returns its result.
+  // Builds the Acquire or Upgrade command for `claim`, and returns use(command).
   template <class Use>
   auto with_verb(const Claim& claim, Use use) const {
     return claim.is_upgrade ? use(upgrade_of(claim, who())) : use(acquire_of(claim, who()));

@@ -23,8 +23,8 @@ using Clock = client::LeaseClock;
 using client::left_until;
 using client::nanos;
 
-// A node cancels a waiting lock request when its connection closes. The client pauses for this long
-// before it requests the lock again.
+// The delay before the client requests a lock again, after a node has cancelled the waiting request
+// because the client's connection closed.
 constexpr std::chrono::milliseconds kPause(50);
 // How often a waiting call checks whether it should give up.
 constexpr std::chrono::milliseconds kBetweenChecks(100);

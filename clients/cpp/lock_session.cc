@@ -17,9 +17,9 @@ Grants::Grant Grants::add(const std::vector<std::string>& names, uint64_t count,
     grant->locks.push_back({name, found == own.end() ? token : found->second});
   }
   const std::lock_guard guard(mutex_);
-  // Compare the new fencing tokens with those of earlier grants, to detect locks that were lost in
-  // between (see mark_older()). This needs the exact token of each lock. For several locks, `token`
-  // is only their maximum, so skip the check unless `own` has the individual tokens.
+  // Detect locks that this session had lost before it acquired them again (see mark_older()). The
+  // check needs the exact fencing token of each lock. For a single lock, that is `token`. For
+  // several locks, `token` is only the maximum, so the check needs the tokens in `own`.
   if (names.size() == 1 || !own.empty()) {
     for (const Held::Grant::Lock& lock : grant->locks) {
       mark_older(lock);
@@ -103,8 +103,10 @@ std::set<Grants::Grant> Grants::all() const {
   return grants_;
 }
 
-// A lock is lost if the owner no longer holds it, or holds it with a larger token, which means that
-// it was lost and acquired again. An upgrade in progress also raises the token, and is not a loss.
+// Marks the lost locks among `asked`, and returns true if it found a new loss. `held` maps the
+// locks that the owner holds now to their fencing tokens. A lock is lost if it is missing there. A
+// larger token counts as a loss too (the lock was acquired again), unless the lock is being
+// upgraded.
 bool Grants::mark_broken(const std::set<Grant>& asked,
                          const std::map<std::string, uint64_t>& held) {
   const std::lock_guard guard(mutex_);
@@ -169,8 +171,9 @@ bool PendingReleases::pay(const locks::Return& lock) {
   return is_answered(backend_.give_back(lock));
 }
 
-// Cleans up an acquire whose outcome is unknown. If it was granted after all, its locks are
-// released. A granted upgrade is kept instead (docs/decisions/locks.md).
+// Cleans up a lock request whose outcome is unknown. If the request did acquire locks, they are
+// released. If it upgraded a lock, the lock stays upgraded, and the new fencing token is recorded
+// (docs/decisions/locks.md).
 bool PendingReleases::pay(const locks::Claim& claim) {
   const Result<uint64_t> token = backend_.resolve_claim(claim);
   const bool is_granted = token.ok() && *token != 0;
@@ -206,7 +209,8 @@ Result<std::unique_ptr<LockSession>> LockSession::State::open(std::unique_ptr<St
 }
 
 // Creates the lock owner in the cluster. If the caller chose the owner's name, another session may
-// already be using it. So the existing lease is looked up first, to avoid shortening it.
+// already use that owner. open() overwrites the lease duration, and could shorten that session's
+// lease. So the existing duration is read first, and the longer of the two is used.
 Status LockSession::State::begin() {
   const Status taken(
       Code::kAlreadyExists,
@@ -228,7 +232,7 @@ Status LockSession::State::begin() {
   RETURN_IF_ERROR(opened);
   good_until = sent + nanos(options.lease);
   is_joined = is_named && !*opened;
-  // Another process may have created the owner between the lookup and the open.
+  // Another process may have created the owner between our calls to lease() and open().
   return is_joined && !options.join ? taken : Status::success();
 }
 
@@ -290,8 +294,9 @@ Result<LockSession::State::Tokens> LockSession::State::tokens(locks::Asker asker
   return tokens;
 }
 
-// Asks the cluster which locks the owner still holds, if the count of force-released locks has
-// changed. If the query fails, broken_seen is not updated, so the next renewal checks again.
+// Marks force-released locks as lost, and returns true if it found a new loss. `broken` is the
+// total number of this owner's locks that were force-released. The cluster is queried only if that
+// number has changed. If the query fails, the next lease renewal checks again.
 bool LockSession::State::detect_broken(uint64_t broken) {
   if (broken == broken_seen) {
     return false;
@@ -341,8 +346,8 @@ Result<uint64_t> LockSession::State::acquire_claim(locks::Claim claim) {
   if (is_lost()) {
     return Status(Code::kLeaseLost, "the lease expired before any node responded");
   }
-  // The outcome is unknown, and the locks may still be granted. So the request must be cancelled
-  // later, or its locks released.
+  // If the request was sent, its outcome is unknown. Schedule a cleanup, which cancels the request
+  // or, if it was granted after all, releases its locks.
   if (is_settled) {
     pending_releases.add(std::move(claim));
     (void)pay();
@@ -417,10 +422,11 @@ Result<uint64_t> LockSession::downgrade(const std::string& name) {
 
 // Records newly acquired locks, and returns their handle.
 //
-// For several locks, the cluster returns only the largest fencing token. But a lock that the owner
-// already held keeps its older, smaller token, and writing with the larger one would cause the
-// owner's other writes under that lock to be rejected. In that case each lock's token is queried.
-// If the query fails, the largest token is used for all of them.
+// When several locks are acquired together, the cluster returns only the largest fencing token. A
+// lock that the owner already held keeps its older, smaller token. Using the largest token for that
+// lock would make the owner's other writes, which use the older token, fail as stale. So if the
+// owner may already have held one of the locks, this function queries the token of each lock. If
+// the query fails, all locks get the largest token.
 Held LockSession::hold(const std::vector<std::string>& names, uint64_t count, uint64_t token) {
   Held held;
   held.session_ = this;
@@ -431,8 +437,9 @@ Held LockSession::hold(const std::vector<std::string>& names, uint64_t count, ui
   return held;
 }
 
-// Releases the locks of a grant, except those that were lost. The session may have acquired a lost
-// lock again in the meantime, and releasing it here would undo that newer acquisition.
+// Releases the locks that one acquire call obtained (`grant`), except those that were lost. The
+// session may have acquired a lost lock again in the meantime, and releasing it here would undo
+// that newer acquisition.
 void LockSession::release(const std::shared_ptr<Held::Grant>& grant) {
   state_->grants.remove(grant);
   for (const Held::Grant::Lock& lock : grant->locks) {

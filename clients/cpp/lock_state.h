@@ -56,8 +56,8 @@ class Grants {
   [[nodiscard]] bool is_broken(const Grant& grant) const;
 
   // Call these two functions before and after a lock upgrade. A larger fencing token normally means
-  // that the lock was lost, but an upgrade also raises the token. So that check is suspended for
-  // this lock in between.
+  // that the lock was lost, but an upgrade also raises the token. So between the two calls, a
+  // larger token does not mark this lock as lost.
   void begin_upgrade(const std::string& name);
   void end_upgrade();
   // Sets the new token in all grants of the lock.
@@ -72,7 +72,7 @@ class Grants {
   bool mark_broken(const std::set<Grant>& asked, const std::map<std::string, uint64_t>& held);
 
  private:
-  // Marks as lost the grants of this lock whose token is smaller than that of `newest`.
+  // Marks the lock `newest.name` as lost in every grant that holds it with a smaller token.
   void mark_older(const Held::Grant::Lock& newest);
 
   mutable std::mutex mutex_;
@@ -80,8 +80,8 @@ class Grants {
   std::string upgrading_;
 };
 
-// PendingReleases: the locks that a session must still release because no node responded, and the
-// acquires (claims) whose outcome is unknown and which must be undone.
+// PendingReleases: the lock releases of a session that no node has confirmed yet. It also holds
+// acquire requests (claims) whose outcome is unknown, because they must be undone.
 //
 // Every release is queued here and attempted at once. If it fails, it is retried after each lease
 // renewal. It is also retried before the next acquire, so that a late release cannot free the newly
@@ -135,7 +135,7 @@ struct LockSession::State {
   // Sends the pending lock releases. If some remain, returns false and wakes the lease renewal
   // thread to retry them.
   [[nodiscard]] bool pay();
-  // Acquires or upgrades the locks of the claim, and returns the token.
+  // Acquires or upgrades the locks that `claim` requests, and returns the fencing token.
   [[nodiscard]] Result<uint64_t> acquire_claim(locks::Claim claim);
   [[nodiscard]] bool is_lost() const { return lost || Clock::now() >= good_until.load(); }
 

@@ -68,9 +68,9 @@ bool Router::learn(const Reply& slots) {
   // any.
   leaders_.resize(kSlots, static_cast<uint16_t>(kNodesMax));
   for (const Reply& range : slots.items) {
-    // items[2] is the leader, and the remaining items are followers. The followers are recorded
-    // only if all calls go to a single node (`stays_`), because any node can then serve for
-    // failover.
+    // items[2] is the leader, and the remaining items are followers. A client that routes by slot
+    // needs only the leaders. A client that sends all calls to one node (`stays_`) also records the
+    // followers, as nodes to fail over to.
     for (size_t at = 2; at < (stays_ ? range.items.size() : 3); ++at) {
       const Reply& node = range.items[at];
       if (!is_node(node) || node.items[0].text.empty() || nodes_.size() >= kNodesMax) {

@@ -31,15 +31,16 @@ class Router {
 
   // A node's number is its index here. Nodes are only appended, never removed.
   [[nodiscard]] const std::vector<Address>& nodes() const { return nodes_; }
-  // Updates the map from a reply to KV.SLOTS. Returns false and changes nothing if it is
-  // malformed.
+  // Updates the slot map from a reply to KV.SLOTS. Returns false and changes nothing if the reply
+  // is malformed.
   bool learn(const Reply& slots);
   // Returns the node for an attempt: the leader of the hash slot for the first attempt, and the
   // next node in round-robin order for a retry.
   [[nodiscard]] size_t pick(int slot, int tries);
-  // Reports that a request to `node` has failed. If all calls go to that node (`stays`), the router
-  // switches to another. It tries all configured nodes, then one discovered node, and then starts
-  // over. Configured nodes are preferred because discovered addresses may be unreachable from here.
+  // Reports that a request to `node` has failed. A sticky router (stays()) that was using this node
+  // switches to the next one. The order is: all configured nodes, one node learned from KV.SLOTS,
+  // and then the configured nodes again. Configured nodes are preferred because a learned address
+  // may be unreachable from this machine.
   void leave(size_t node);
   [[nodiscard]] bool stays() const { return stays_; }
   // Returns true if `node` is only a fallback for when the configured nodes have failed. This

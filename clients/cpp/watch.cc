@@ -38,7 +38,8 @@ Change change_of(Reply& event) {
   return change;
 }
 
-// The request and the Watch share ownership of this object.
+// Receives the events of one watch from the server. The streaming request that delivers them and
+// the user's Watch share ownership of this object.
 class RemoteWatch final : public Watch::State, public wire::Stream {
  public:
   RemoteWatch(std::string_view prefix, std::string_view after, Begun begun)

@@ -18,7 +18,7 @@ Change::Kind kind_of(kv::Change::Kind kind) {
                                              : Change::Kind::kExpire;
 }
 
-// A watch on the local node. The application shares ownership, so it may outlive the node.
+// A watch on the local node. The application shares ownership, so the watch may outlive the node.
 class LocalWatch final : public Watch::State {
  public:
   LocalWatch(std::string_view after, os::Loop& loop) : State(after), loop_(loop) {}
@@ -49,7 +49,8 @@ class Sink final : public kv::Watches::Sink {
  public:
   Sink(std::shared_ptr<LocalWatch> watch, LocalWatches::Done done)
       : watch_(std::move(watch)), done_(std::move(done)) {}
-  // If the watch has already ended, end_with() keeps the earlier status.
+  // Notifies the application that the node has stopped. A watch that has already ended keeps its
+  // earlier status.
   ~Sink() override {
     watch_->set_wake(nullptr);
     if (!watch_->has_left()) {
@@ -58,9 +59,9 @@ class Sink final : public kv::Watches::Sink {
   }
 
   [[nodiscard]] bool has_left() const override { return watch_->has_left(); }
-  // Calls on_room() itself to avoid a lost wake-up. The queue calls on_room() only while it is
-  // marked as full, and takes_more() may clear that mark. The callback from notify_on_room() would
-  // then never run.
+  // Returns true if the watch's queue can accept more changes. In that case it also calls
+  // on_room(), to avoid a lost wake-up: takes_more() may clear the queue's "full" flag, and without
+  // that flag the queue never triggers the callback passed to notify_on_room().
   [[nodiscard]] bool has_room() const override {
     const bool has_room = watch_->takes_more();
     if (has_room) {

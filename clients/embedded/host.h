@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 // Host: runs an embedded node on its own thread. All Databases of that node share it.
 //
-// Other threads reach the node through post(). The objects that an action receives must be used
-// only on the node's thread.
+// Other threads reach the node through post(). The objects that a posted function receives must be
+// used only on the node's thread.
 #pragma once
 
 #include <functional>
@@ -32,7 +32,8 @@ class LocalWatches {
  public:
   using Done = UniqueFunction<void(Result<std::unique_ptr<Watch>>)>;
 
-  // The loop must have stopped before this is destroyed. The watches then end as unavailable.
+  // `loop` must have stopped before this object is destroyed. On destruction, the remaining watches
+  // end with the error kUnavailable.
   LocalWatches(kv::Api& api, os::Loop& loop)
       : loop_(loop),
         watches_(api),

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// The calls of a Database on keys and keyspaces. Each one posts a call of the key-value API to the
-// node's thread; the blocking forms then wait for its callback.
+// The methods of Database for keys and keyspaces. Each method posts a key-value API call to the
+// node's thread. The blocking methods then wait for the result.
 #include <string>
 
 #include "clients/cpp/command.h"
@@ -53,7 +53,7 @@ kv::Lifetime lifetime_of(const PutOptions& options) {
   return options.ttl == Duration() ? kv::Lifetime() : kv::Lifetime::lasting(options.ttl);
 }
 
-// Converts a new TTL. A TTL of zero or less expires the key at once.
+// Converts a TTL to a kv::Lifetime. A TTL of zero or less expires the key at once.
 kv::Lifetime lifetime_of(Duration ttl) {
   return ttl <= Duration() ? kv::Lifetime::until(Stamp::from_micros(0))
                            : kv::Lifetime::lasting(ttl);
@@ -367,7 +367,7 @@ constexpr auto kChanged = [](const kv::Settled& it, const state::Origin&) { retu
 Result<Page> Database::scan(ScanOptions options, GetOptions how) {
   if (!options.prefix.empty() && !(options.from.empty() && options.below.empty())) {
     return Status(Code::kInvalidArgument,
-                  "a scan must have either 'prefix' or 'from' and 'below', not both");
+                  "a scan must not combine 'prefix' with a range ('from', 'below')");
   }
   const std::string end = kv::prefix_end(options.prefix);
   std::string behind;
@@ -501,7 +501,8 @@ Result<std::vector<KeyspaceInfo>> Database::keyspaces() {
 // ---- transactions -------------------------------------------------------------------------------
 //
 // A transaction is encoded as a KV.TXN command and goes through the server's parser and reply
-// writer, so that it supports the same commands as with a Client (docs/decisions/redis.md).
+// writer. So Database and Client support the same commands in a transaction
+// (docs/decisions/redis.md).
 
 using resp::TxnWords;
 

@@ -70,8 +70,8 @@ class EmbeddedBackend final : public locks::VerbBackend<EmbeddedBackend> {
   friend VerbBackend;
 
   // Makes the call on the node's thread and waits for the result. Cleanup calls (kSettler) get a
-  // short timeout: they may run on the thread that renews the lease, and must not block it until
-  // the lease expires.
+  // short timeout, because they may come from the thread that renews the lease. If that thread were
+  // blocked for long, the lease would expire.
   template <class T, class V, class Take>
   Result<T> call(const V& verb, locks::Asker asker, const locks::Once& once, Take take) {
     verb::CallOptions options;

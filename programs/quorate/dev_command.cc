@@ -133,9 +133,9 @@ std::string count_of_nodes(int nodes) {
   return std::to_string(nodes) + (nodes == 1 ? " node" : " nodes");
 }
 
-// Determines the number of nodes, which must stay as it was at the cluster's creation: additional
-// nodes would not be members, and fewer may have no majority. The number is stored in its own file,
-// because the user may delete a node's directory as an experiment.
+// Determines the number of nodes. An existing cluster must keep its original number: additional
+// nodes would not be members, and fewer may have no majority. The number is read from the file
+// "nodes". Counting directories would not work, because the user may delete one to test recovery.
 Status settle_nodes(DevOptions& options) {
   int kept = 0;
   if (!options.fresh) {
@@ -157,9 +157,9 @@ std::string directory_of(const DevOptions& options, int node) {
   return options.directory + "/node" + std::to_string(node);
 }
 
-// Deletes the data of earlier runs, unless a node is still running. A running node holds the lock
-// of its directory; this function holds all the locks while it deletes. Only node directories are
-// removed.
+// Deletes the node directories of earlier runs. Fails if a node is still running, which is detected
+// by the lock file in its directory. The lock files stay locked during the deletion, so that no
+// node can start meanwhile.
 Status forget_nodes(const DevOptions& options) {
   std::vector<int> locks;
   Status free;

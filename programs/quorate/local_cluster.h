@@ -60,8 +60,8 @@ struct Program {
   int output = -1;     // descriptor for stdout and stderr; stdin is empty
 };
 
-// Starts the program in its own process group, so that Ctrl-C does not reach it. Returns its PID,
-// or -1 on failure.
+// Starts `program` and returns its PID, or -1 on failure. The child gets a separate process group,
+// and therefore does not receive Ctrl-C.
 [[nodiscard]] pid_t start_program(const Program& program);
 
 struct Output {
@@ -86,7 +86,8 @@ class LocalCluster {
   LocalCluster(const LocalCluster&) = delete;
   LocalCluster& operator=(const LocalCluster&) = delete;
 
-  // Waits until all nodes are ready. An error includes the last lines of the failed node's log.
+  // Starts the nodes and waits until all are ready. If a node fails to start, the error includes
+  // the last lines of its log.
   [[nodiscard]] Status start();
   // The HTTP addresses of the nodes, "127.0.0.1:8001" and so on.
   [[nodiscard]] std::vector<std::string> addresses() const;

@@ -209,7 +209,7 @@ std::vector<Topic> node_topics() {
            "check an audit log",
            quorate::server::audit_main,
            {},
-           {{"verify", "verify its hash chain"}},
+           {{"verify", "verify the log's hash chain"}},
            {{"--after", "chain hash of the preceding log"},
             {"--with", "a chain hash that the log must contain"}}},
           {"bench",

@@ -108,8 +108,8 @@ struct Launch {
   }
 };
 
-// Looks up the program in the child's PATH; execvpe() would use the PATH of this process. Returns
-// "" if it is not found, which makes execvpe() fail with ENOENT.
+// Looks up the program in the child's PATH, because execvpe() would search the parent's PATH.
+// Returns "" if the program is not found, which makes execvpe() fail with ENOENT.
 std::string find_program(const ChildOptions& options) {
   namespace fs = std::filesystem;
   const std::string& name = options.words.front();
@@ -209,8 +209,8 @@ Result<Child> Child::start(const ChildOptions& options) {
   for (const auto& [name, value] : options.environment) {
     lines.push_back(name + "=" + value);
   }
-  // Mark the child with an environment variable. Its descendants inherit the variable, so they can
-  // be found and killed later. The name is unique so that a nested `quorate test` keeps this mark.
+  // Mark the child with an environment variable, which its descendants inherit, so that all can be
+  // found and killed. The name is unique, so a nested `quorate test` does not overwrite the mark.
   static std::atomic<uint64_t> started = 0;
   Child child;
   child.mark_ =

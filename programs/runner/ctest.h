@@ -14,7 +14,7 @@ struct CtestOptions {
   std::string folder;                  // the build tree
   std::vector<std::string> arguments;  // flags that select tests: -R, -E, -L, -C and others
   std::string resource_file;           // CTest resource specification file; may be empty
-  // The limit for tests that set none. If zero, the project's default timeout applies.
+  // The timeout for tests without their own. If zero, the project's default timeout applies.
   Duration time_limit;
   bool alone = false;  // run every test in its own process
 };

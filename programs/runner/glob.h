@@ -13,7 +13,7 @@ namespace quorate::runner {
 
 // Returns true if the pattern is relative and cannot escape from its directory.
 [[nodiscard]] bool is_inner_glob(std::string_view pattern);
-// `path` must be relative to the folder of the pattern.
+// Returns true if `path` matches `pattern`. Both must be relative to the same directory.
 [[nodiscard]] bool matches_glob(std::string_view pattern, std::string_view path);
 // Returns the matching regular files, sorted and relative to `folder`. Does not follow symlinks.
 [[nodiscard]] std::vector<std::string> expand_glob(const std::string& folder,

@@ -148,7 +148,7 @@ void Machine::end_fixtures(Fixtures which) const {
   }
 }
 
-// The pytest processes start no further test once this file exists.
+// Creates the stop file, which tells the pytest processes not to start any more tests.
 void Machine::stop() const { std::ofstream(stop_path(options_.folder)); }
 
 void Machine::quit() const {
@@ -173,7 +173,7 @@ void Machine::turn(Instant until) {
   wait(until);
   const Instant time = now();
   for (auto& [process, monitor] : kept_) {
-    // Keep draining the pipes, so that the descendants do not block on their output.
+    // The process has exited, but its background children would block if their pipes filled up.
     (void)monitor->read(time);
   }
   for (auto at = slots_.begin(); at != slots_.end();) {

@@ -2,8 +2,8 @@
 // Machine: runs processes on this machine and reports their events. Each process occupies a
 // numbered slot, which the caller chooses.
 //
-// Each process gets its own process group, which is killed when the process exits. Machine is a
-// single-threaded event loop: turn() runs one iteration.
+// Each process gets its own process group. When the process exits, the whole group is killed.
+// Machine is a single-threaded event loop: turn() runs one iteration.
 #pragma once
 
 #include <cstdint>
@@ -62,7 +62,7 @@ class Machine {
   // `until`. Then delivers the resulting events.
   void turn(Instant until);
   // Kills the background processes that `process` has left behind. This is needed only with
-  // Process::keeps_descendants; otherwise they are killed as soon as it exits.
+  // Process::keeps_descendants; without that flag, they are killed as soon as `process` exits.
   void release(uint32_t process) { kept_.erase(process); }
   // Sends a signal to the processes of all slots.
   void signal(int number) const;

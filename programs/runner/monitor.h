@@ -2,8 +2,8 @@
 // Monitor: reads the output of a process and turns it into events. Each kind of process has a
 // subclass.
 //
-// The Machine calls a monitor when input is available and passes the current time. A monitor never
-// blocks.
+// The runner's event loop (class Machine) calls a monitor when input is available, and passes the
+// current time. A monitor never blocks.
 #pragma once
 
 #include <functional>
@@ -69,7 +69,8 @@ class Monitor {
   OnOutput on_output_;
 };
 
-// Monitors a process that is a single test, and judges it by CTest's rules.
+// Monitors a process that runs a single test. As in CTest, the exit status and optional patterns in
+// the output decide whether the test has passed.
 class CommandMonitor : public Monitor {
  public:
   CommandMonitor(Child child, OnEvent on_event, const Process& process, Instant now);

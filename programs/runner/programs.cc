@@ -97,8 +97,8 @@ Status read_field(std::string_view name, const json::value& value, size_t line, 
   }
   return wrong_line(line, std::string(name) +
                               " is unknown or has an invalid value; the fields are name, command, "
-                              "cwd, env, timeout (seconds), needs, and either junit (files below "
-                              "cwd) or tap (true)");
+                              "cwd, env, timeout (seconds), needs, and either junit (a glob for "
+                              "report files below cwd) or tap (must be true)");
 }
 
 Status read_object(std::string_view text, size_t line, Test& test) {

@@ -27,8 +27,9 @@ struct ListedCase {
 };
 [[nodiscard]] Result<std::vector<ListedCase>> read_gtest_list(std::string_view text);
 
-// Parses a file for `quorate test list`. Each line is a shell command, or a JSON object with name,
-// command, cwd, env, timeout, needs, and junit or tap. Exit code 0 means passed, 77 skipped.
+// Parses a file for `quorate test list`. Each line is one test: a shell command or a JSON object.
+// The object's fields are name, command, cwd, env, timeout, needs, and either junit or tap. A test
+// passes with exit code 0, and counts as skipped with exit code 77.
 [[nodiscard]] Result<Found> read_list(std::string_view text, Duration time_limit);
 
 }  // namespace quorate::runner

@@ -129,8 +129,8 @@ std::optional<PlainRun> find_plain_run(const std::string& folder) {
                                                "QUORATE_PYTEST_START=" + text_of(note, "start")});
 }
 
-// The plugin is loaded through the environment, because pytest-xdist would pass a command-line
-// option on to its worker processes.
+// Makes pytest load our plugin, which writes the results to `report_path`. This uses environment
+// variables, because pytest-xdist would pass a command-line option on to its worker processes.
 void observe_pytest(Environment& environment, const std::string& folder,
                     const std::string& report_path) {
   json::object settings;
@@ -192,8 +192,8 @@ void PytestMonitor::give(const Process& process) {
   send_next();
 }
 
-// Sends the next test file to the pytest process if that process is waiting for one. The next file
-// is files_.back(), because files_ holds at most the running file and one that is not yet sent.
+// Sends the next test file to the pytest process, if the process is waiting for work. files_ has at
+// most two entries, the running file and then the unsent file, so the file to send is the last.
 void PytestMonitor::send_next() {
   if (!is_waiting_ || files_.size() == (has_begun_ ? 1 : 0)) {
     return;

@@ -28,7 +28,7 @@ struct PytestOptions {
   std::string folder;       // the directory that contains the plugin
 };
 
-// The fixtures that a pytest process tears down when it has to wait for a file.
+// Selects the fixtures that a pytest process tears down while it waits for its next test file.
 enum class Fixtures : uint8_t {
   kAll,
   kNotOfSession,  // keep the expensive session fixtures, as more files may come
@@ -45,7 +45,7 @@ struct PlainRun {
   std::string root;      // the directory of the project's pytest configuration, or ""
   std::string variable;  // "NAME=value": lets a worker compare its pytest with the client's
 };
-// Reads the PlainRun file from the plugin's directory. Returns nullopt if there is no such file.
+// Returns the PlainRun that our pytest plugin has saved in `folder`, or nullopt if there is none.
 [[nodiscard]] std::optional<PlainRun> find_plain_run(const std::string& folder);
 
 // Changes `environment` so that an ordinary pytest process loads our plugin from `folder`. The
@@ -60,7 +60,7 @@ class PytestMonitor : public Monitor {
                                                                     const PytestOptions& options,
                                                                     OnEvent on_event);
 
-  // Queues a file. The worker runs it as soon as it is ready.
+  // Queues a test file, which is sent to the worker as soon as the worker is ready.
   void give(const Process& process);
   // If the worker is waiting for a file, tells it to tear down its fixtures.
   void end_fixtures(Fixtures which);

@@ -74,7 +74,7 @@ class Store {
       std::string_view suite) const;
   [[nodiscard]] std::vector<std::string> suites() const;
 
-  // Adds the results of a run to the history, and writes it to disk.
+  // Adds the results of a run to the history, and writes the history to disk.
   [[nodiscard]] Status learn(const std::string& suite, const std::vector<Record>& records);
   // Stores a run and removes the oldest ones. `lines` are its results as JSON lines.
   [[nodiscard]] Status add_run(const PastRun& run, const std::string& lines);

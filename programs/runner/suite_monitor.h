@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// SuiteMonitor: monitors a command of another tool that runs many tests. The adapter's Reader
-// extracts their results; the exit status of the command is reported separately.
+// SuiteMonitor: monitors an external test tool that runs many tests in one command. A Reader for
+// that tool extracts the result of each test. The command's exit status is reported separately.
 #pragma once
 
 #include <array>

@@ -71,7 +71,7 @@ constexpr MutantRow kTable[] = {
     {"forgotten_dedup_in_snapshot", "snapshots", 20, "the session table is not in the snapshot"},
     {"answers_are_not_kept", "crashes", 20, "a group stores no responses for deduplication"},
     {"snapshot_misses_changed_entry", "snapshots", 20,
-     "a snapshot loses the old value of a key that changes while it is written"},
+     "a snapshot loses the old value of a key that changes while the snapshot is written"},
     {"apply_twice_after_snapshot", "snapshots", 20,
      "a snapshot's index is one too low, so its last entry is applied twice"},
     // Bugs in handling wrong clocks.
@@ -106,7 +106,7 @@ constexpr MutantRow kTable[] = {
     {"lock_tokens_begin_anew", "locks", 20, "the last token is not restored from a snapshot"},
     {"fences_are_ignored", "locks", 20, "a write with a stale fencing token is accepted"},
     {"fences_forgotten_in_snapshot", "locks", 40,
-     "the record of the largest fencing token expires at once after a snapshot is restored"},
+     "restoring a snapshot expires the record of the largest fencing token seen"},
     {"lock_readers_overtake", "lock_deadlocks", 40, "readers overtake a waiting writer"},
     {"lock_release_for_anybody", "locks", 40, "an owner can release the lock of another owner"},
     {"lock_deadlocks_are_let_be", "lock_deadlocks", 20, "a wait that deadlocks is accepted"},
@@ -242,9 +242,9 @@ Hunt hunt(const std::vector<Plan>& plans, const Plan& plan, const MutantRow& row
       verdict.how = totals.first_failure.substr(0, totals.first_failure.find('\n'));
       break;
     }
-    std::printf("FAILS WITHOUT %s seed %llu plan %s: %s\n", std::string(row.name).c_str(),
-                static_cast<unsigned long long>(control.seed), plan.name.c_str(),
-                control.failure.c_str());
+    std::printf("ALSO FAILS WITHOUT MUTANT %s: seed %llu plan %s: %s\n",
+                std::string(row.name).c_str(), static_cast<unsigned long long>(control.seed),
+                plan.name.c_str(), control.failure.c_str());
   }
   return verdict;
 }

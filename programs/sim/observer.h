@@ -5,7 +5,7 @@
 //   1. election safety       at most one node leads a group in a term
 //   2. log matching          committed entries of equal index and term are equal everywhere
 //   3. leader completeness   a leader has every entry that was committed in an earlier term. (A
-//                            process that was paused may briefly lead a term that is over.)
+//                            leader that was paused may lack the entries of later terms.)
 //   4. committed prefix      what is committed at an index never differs and never changes
 //   5. state machine safety  machines with the same applied index have equal digests
 //   6. monotonicity          the term and the commit index of a process never decrease
@@ -45,12 +45,13 @@ class Promises {
   // Records the votes and acknowledgements in a frame sent by `from`. Returns an error text if they
   // contradict an earlier promise, and otherwise "".
   [[nodiscard]] std::string note(NodeId from, NodeId to, std::string_view frame);
-  // Checks a replica after a restart. Returns an error text if the replica has forgotten a promise,
-  // and otherwise "".
+  // Checks that a restarted replica still has the votes and entries that it promised to its peers.
+  // Returns an error text, or "" if nothing is missing.
   [[nodiscard]] std::string check(NodeId id, GroupId group, const raft::Node& raft) const;
-  // Discards the promises of a replica that was removed or has lost its disk. This is safe because
-  // such a replica must first catch up to the last term in which it may have voted. Only then does
-  // it vote again, and only for candidates whose logs have reached that term too.
+  // Discards the recorded votes and acknowledgements of a replica that was removed or has lost its
+  // disk. Such a replica may safely forget them: it does not vote until it has caught up to the
+  // last term in which it may have voted. After that, it votes only for candidates whose logs have
+  // reached that term too.
   void forget(NodeId id, GroupId group) { made_.erase({id, group}); }
 
  private:
@@ -91,7 +92,7 @@ class Observer {
     std::vector<Committed> entries;  // by index; slot 0 is unused
     std::map<Index, uint64_t> digests;
   };
-  // The last known state of one replica of one process.
+  // The state of a replica when it was last observed. `life` identifies the process that ran it.
   struct Seen {
     LifeId life;
     uint64_t birth = 0;

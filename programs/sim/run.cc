@@ -110,8 +110,8 @@ class Simulation {
     Workload& workload;
     std::string_view when_left;  // describes the failure if the workload does not become idle
   };
-  // Configures tracing from a constructor. Members are constructed in order, so the members
-  // declared after the Tracing member can already write to the trace in their constructors.
+  // A helper that configures tracing in the middle of Simulation's member initialization, so that
+  // the constructors of later members can already write to the trace.
   struct Tracing {
     Tracing(World& world, const RunOptions& options) { world.set_tracing(options.print_timeline); }
   };
@@ -225,7 +225,7 @@ class Simulation {
                            {unlogged_, "leaves cached values unwritten"},
                            {written_back_, "leaves cached values unsaved"},
                            {commands_, "does not respond to its Redis clients"},
-                           {pops_, "loses a job"},
+                           {pops_, "does not deliver every pushed job to a blocking pop"},
                            {messages_, "does not notify its Redis clients"},
                            {administrator_, "does not respond to the administrator"}};
   std::string failure_;

@@ -49,8 +49,8 @@ struct Totals {
   uint64_t first_failure_seed = 0;
 };
 
-// The linearizability checker gives up on a register whose history has too many possible orders.
-// One such undecided register is tolerated per this many seeds.
+// The linearizability checker gives up on a register whose history has too many possible orders. A
+// run still passes if that happens at most once per kSeedsPerUndecided seeds.
 inline constexpr uint64_t kSeedsPerUndecided = 100;
 
 [[nodiscard]] bool passed(const Totals& totals);

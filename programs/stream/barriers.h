@@ -36,9 +36,9 @@ class Barriers {
   // Returns the newest complete checkpoint. New checkpoints continue its numbering.
   [[nodiscard]] Result<std::optional<Checkpoint>> newest();
 
-  // Returns true if the next checkpoint should begin: its interval has passed and the previous one
-  // is complete. `has_results` says that the sinks hold rows. The first checkpoint is then due at
-  // once, because those rows become visible only after a checkpoint.
+  // Returns true if the next checkpoint should begin: the interval has passed, and the previous
+  // checkpoint is complete. The first checkpoint does not wait for the interval if the sinks have
+  // buffered rows (`has_results`), because only a checkpoint makes those rows visible.
   [[nodiscard]] bool is_due(bool has_results) const {
     return !writing_.valid() && (Clock::now() >= next_ || (costs_.count == 0 && has_results));
   }
@@ -49,14 +49,15 @@ class Barriers {
   [[nodiscard]] CheckpointName next() const {
     return {.attempt = store_->attempt(), .number = number_ + 1};
   }
-  // Serializes a checkpoint and finalizes its name. Runs on the writer thread.
+  // A callback that serializes the job's state into the checkpoint. It also sets the parts of the
+  // file name that describe dependencies between files (CheckpointName). Runs on the writer thread.
   using Fill = std::function<Status(Checkpoint&)>;
   // Starts a thread that calls `fill` and then stores the checkpoint. `since` is the time at which
   // the job paused to capture its state. The checkpoint's duration and the interval until the next
   // checkpoint are both measured from that time.
   void begin(Checkpoint checkpoint, Fill fill, Clock::time_point since);
-  // Returns true once for each checkpoint that has completed. With `wait`, it blocks until the
-  // checkpoint in flight, if any, is complete.
+  // Returns true if a checkpoint has completed since the last call. With `wait`, first blocks until
+  // the checkpoint in flight, if any, is complete.
   [[nodiscard]] Result<bool> completed(bool wait);
 
   [[nodiscard]] Checkpoints& store() const { return *store_; }

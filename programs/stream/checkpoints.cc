@@ -30,8 +30,9 @@ constexpr std::string_view kPart = "-part";
 // its own file and all "-part" files since the last full checkpoint, whose number is by.first.
 bool is_needed(const CheckpointName& file, const CheckpointName& by) {
   const bool is_between = by.first <= file.number && file.number < by.number;
-  // After a compaction, two files have the number by.first: the compacted file with the full state
-  // (first == 0), and the last incremental file that it replaces. Only the former is needed.
+  // A compaction merges incremental files into one full file (first == 0), which gets the same
+  // number as the last incremental file. Of two files with the number by.first, only the full file
+  // is needed.
   const bool begins_it = file.number != by.first || file.first == 0;
   return file == by || (file.is_part && by.first != 0 && is_between && begins_it);
 }

@@ -27,9 +27,9 @@ namespace quorate::stream {
 // so old files can be deleted without reading any.
 //
 //   12-9          attempt 12, checkpoint 9, which needs no other file
-//   12-9-4        its state begins in the file of checkpoint 4
-//   12-6-4-part   likewise, and later checkpoints need this file
-//   12-6-part     the same state, after all files from 4 to 6 were compacted
+//   12-9-4        checkpoint 9 is incremental, based on the full state in checkpoint 4
+//   12-6-4-part   checkpoint 6 is based on checkpoint 4; "part": later checkpoints need this file
+//   12-6-part     checkpoint 6 with its full state, made by compacting the files from 4 to 6
 //
 // An attempt is one execution of the job by a worker. A job that runs locally has no attempt
 // number, and its file names begin with the word `checkpoint` instead.
@@ -94,8 +94,8 @@ class Checkpoints {
   // Returns the newest complete checkpoint, or nullopt if the job starts from scratch.
   [[nodiscard]] virtual Result<std::optional<Checkpoint>> newest() = 0;
   // Compaction uses read() and write() to merge several checkpoint files into one. Both may run
-  // concurrently with complete(). A store without files keeps the default implementations, which
-  // fail. Instead of compacting, the job then saves its full state from time to time.
+  // concurrently with complete(). By default both fail, which suits a store that has no files. A
+  // job with such a store cannot compact, so it saves its full state from time to time.
   [[nodiscard]] virtual Result<std::string> read(const std::string&) const {
     return Status(Code::kNotFound, "this checkpoint store does not support files");
   }

@@ -75,8 +75,9 @@ Status Feed::read() {
   RETURN_IF_ERROR(is_of_query ? more.status() : error_of(table_, more.status()));
   work_ += waits ? Clock::duration() : Clock::now() - begin - delivered;
   RETURN_IF_ERROR(push_skipped());
-  // The watermark can also advance without rows: at the end of input, with the clock, or up to the
-  // limit that the source reports. A limit of kEndOfTime only means that the source sets none.
+  // Advance the watermark even if no rows have arrived. At the end of input, it becomes kEndOfTime.
+  // Until then, it follows the clock if the table uses arrival time, and otherwise
+  // source_->limit(). A source that reports kEndOfTime has no limit, and does not advance it.
   const Time limit = !*more           ? kernel::kEndOfTime
                      : goes_by_clock_ ? arrival_time()
                                       : source_->limit();
@@ -117,9 +118,9 @@ Status Feed::push_skipped() {
   return Status::success();
 }
 
-// Passes a batch to the operators. Where the watermark of a row may close a window, the batch is
-// split and the watermark is advanced before the following rows. Which rows are late therefore does
-// not depend on how the input happened to be divided into batches.
+// Passes a batch to the operators. Each row can advance the watermark. If a row advances it far
+// enough that a window may close, the batch is split after that row, and the operators get the new
+// watermark before the remaining rows. So batch boundaries do not affect which rows are late.
 Status Feed::deliver(Batch& rows) {
   const std::vector<Time> watermarks = rows.times(columns_);
   const Time limit = goes_by_clock_ ? kernel::kEndOfTime : source_->limit();
@@ -133,7 +134,7 @@ Status Feed::deliver(Batch& rows) {
     return grain_ > 0 && to > from &&
            (from == kernel::kBeginOfTime || grain_of(to, grain_) != grain_of(from, grain_));
   };
-  // Fast path: usually no window ends within a batch. This saves two divisions per row.
+  // Fast path: if no window can end within this batch, skip the check of each row below.
   if (!watermarks.empty() && !may_end(time_, newest)) {
     const Time time = std::max(time_, newest);
     RETURN_IF_ERROR(push(rows));
@@ -175,8 +176,8 @@ Status Feed::push_late(Batch& rows) {
   return Status::success();
 }
 
-// Returns true if a row with this event time is too late for at least one window of the queries.
-// Sliding windows overlap, so the row is late only if the last window that contains it has closed.
+// Returns true if a row with this event time is late for at least one windowed query. With sliding
+// windows, a row belongs to several windows of a query, and is late once all of them have closed.
 bool Feed::is_late(Time time) const {
   if (time_ == kernel::kBeginOfTime || time == kernel::kBeginOfTime) {
     return false;

@@ -1,9 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
-// Feed: reads a table, tracks its watermark, and passes both to the operators that use the table.
+// Feed: reads a table, tracks its watermark, and passes the rows and the watermark to the operators
+// that use the table.
 //
-// In a parallel job (parts.h), each reader thread has a feed for each table. The main job has a
-// feed without a source, which tracks the progress of the readers and advances the watermark of its
-// operators.
+// In a parallel job (parts.h), each reader thread has a feed for each table. The main job also has
+// a feed for each table, but that feed reads nothing. It tracks the progress of the reader threads,
+// and advances the watermark of the main job's operators.
 #pragma once
 
 #include <chrono>
@@ -41,8 +42,8 @@ class Feed {
 
   // Reads one batch and lets it pass through all operators.
   [[nodiscard]] Status read();
-  // turn() is the sequence number of the job's last read from this feed. If several feeds are
-  // equally urgent, the job reads the one with the lowest number, so that they take turns.
+  // The job numbers its reads, and turn() is the number of its last read from this feed. Among
+  // equally urgent feeds, the job picks the feed that it read least recently.
   [[nodiscard]] uint64_t turn() const { return turn_; }
   void set_turn(uint64_t turn) { turn_ = turn; }
 
@@ -60,8 +61,8 @@ class Feed {
   [[nodiscard]] Status advance(Time time);
 
   [[nodiscard]] Time time() const { return time_; }
-  // Returns the watermark of the rows read so far. If follow() was called, it can be ahead of
-  // time(), which is the watermark that the operators have received.
+  // Returns the watermark of the rows read so far. In a reader thread (see follow()), this
+  // watermark can be ahead of time(), the watermark that the operators have received.
   [[nodiscard]] Time reached() const { return reached_; }
   [[nodiscard]] bool has_ended() const { return reached_ == kernel::kEndOfTime; }
   [[nodiscard]] bool has_source() const { return source_ != nullptr; }
@@ -74,7 +75,7 @@ class Feed {
   // Returns the time spent reading since the last call, excluding waits for input and the time of
   // the operators.
   [[nodiscard]] std::chrono::nanoseconds take_work() { return std::exchange(work_, {}); }
-  // Returns the number of skipped lines. Also works if the source could not be opened.
+  // Returns the number of unparsable lines that were skipped. Safe to call without an open source.
   [[nodiscard]] uint64_t skipped() const {
     return source_ == nullptr ? skipped_ : source_->skipped();
   }
@@ -92,7 +93,7 @@ class Feed {
   void note(Progress progress);
   [[nodiscard]] const std::vector<std::string>& positions() const { return positions_; }
   // Returns the source positions of the checkpoints completed since the last call. The job passes
-  // them to its reader threads, whose sources then release the input before them.
+  // these positions to its reader threads, so that the sources can release all earlier input.
   [[nodiscard]] std::vector<std::string> take_released() { return std::exchange(released_, {}); }
 
  private:
@@ -107,9 +108,10 @@ class Feed {
   [[nodiscard]] Status receive(Batch& rows);
   [[nodiscard]] Status deliver(Batch& rows);
   [[nodiscard]] Status push_skipped();
-  // Returns the wall clock, for the _arrival column. If that column is the event time, the result
-  // is at least the current watermark, so that new rows are never late. The watermark can be ahead
-  // of the clock if it was restored from a checkpoint of a machine with a faster clock.
+  // Returns the value for the _arrival column, normally the wall clock time. If _arrival is the
+  // event time, the result is at least the current watermark, so that new rows are never late. The
+  // watermark can be ahead of the clock after restoring a checkpoint from a machine whose clock was
+  // ahead.
   [[nodiscard]] Time arrival_time() const;
   [[nodiscard]] Status push(Batch& rows);
   [[nodiscard]] Status push_late(Batch& rows);

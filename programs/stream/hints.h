@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Hints that error messages give to the author of a script.
+// Suggestions that are added to error messages, to help users fix their SQL scripts.
 #pragma once
 
 #include <string>

@@ -32,13 +32,14 @@ constexpr const char* kUndoOrStartOver =
 
 using Kind = kernel::Statement::Kind;
 
-// A large window is closed in steps, so that it does not stall the input. Between two steps, the
-// job reads input for the duration of the last step multiplied by this factor.
+// The job closes a large window in steps, so that it can read input in between. After each step, it
+// reads input for this many times as long as the step took.
 constexpr int kRestPerCatchUp = 4;
 
 constexpr const char* kAtTheEnd = "when the input ends";
 
-// Describes what a node waits for before it emits rows. Returns "" if it does not wait.
+// Describes when a plan node emits rows, for example "when the input ends". Returns "" if the node
+// does not wait.
 std::string waits_for(const kernel::Node& node) {
   const bool gathers =
       node.kind == kernel::Node::Kind::kAggregate || node.kind == kernel::Node::Kind::kQuery;
@@ -64,10 +65,11 @@ const kernel::Node* find_upstream(const kernel::Plan& plan, const kernel::Node& 
   return found;
 }
 
-// Returns the time windows of a plan, from which Feed learns when a window may close. Nodes that
-// follow a sliding window aggregation describe their window as tumbling (slide == size), although a
-// window still ends after every slide. For these nodes, the sliding window of the upstream
-// aggregation is returned instead.
+// Returns the time windows of a plan, which tell a Feed when a window may close.
+//
+// If a node reads the output of a sliding window aggregation, the result has the aggregation's
+// window in place of the node's own. The node declares a tumbling window (slide == size), but in
+// fact closes a window after every slide of the aggregation.
 std::vector<kernel::Window> timed_windows(const kernel::Plan& plan) {
   std::vector<kernel::Window> windows;
   for (const kernel::Node& node : plan.nodes) {
@@ -104,7 +106,7 @@ std::string describe(const kernel::Statement& query) {
     }
     const std::string waits = node.is_updating ? "emits updates and deletions"
                               : node.kind == kernel::Node::Kind::kOver || node.left_waits
-                                  ? "when event time has passed a row"
+                                  ? "when the watermark passes a row's event time"
                                   : waits_for(node);
     text += waits.empty() ? "\n" : "  (" + waits + ")\n";
   }
@@ -195,7 +197,7 @@ Status Job::check(const kernel::Statement& statement) const {
   }
   if (tables_.contains(statement.table.name)) {
     return Status(Code::kInvalidArgument,
-                  "table " + statement.table.name + " already exists, and queries use it");
+                  "table " + statement.table.name + " cannot be redefined: a query uses it");
   }
   if (statement.table.is_view) {
     return Status::success();
@@ -432,10 +434,10 @@ Status Job::read_all() {
   }
 }
 
-// Chooses the feed to read next. Among the feeds that have rows available, the one with the lowest
-// watermark is preferred, because it keeps windows from closing. Feeds without an event time take
-// turns with that feed. If no feed has rows, all are polled in turn, because a source advances its
-// watermark only when it is read.
+// Chooses the input table (feed) to read next. Among the feeds with rows available, the lowest
+// watermark goes first, because windows cannot close until that watermark advances. A feed without
+// an event time is treated as tied for the lowest watermark, and tied feeds take turns. If no feed
+// has rows, all are polled in turn, because a source advances its watermark only when it is read.
 Feed* Job::next_feed() {
   Time slowest = kernel::kEndOfTime;
   for (const auto& [name, feed] : feeds_) {
@@ -636,8 +638,8 @@ std::vector<std::string> Job::notes() const {
     if (feed.skipped() > 0) {
       notes.push_back(std::to_string(feed.skipped()) + " lines of " + name + " could not be read");
     }
-    // Warn about columns that no input line had, which are probably misspelled. After a restart,
-    // the lines read by earlier processes are unknown, so the warning could be wrong.
+    // Warn about columns that appeared in no input line: their names are probably misspelled. A
+    // resumed job skips the warning, because the columns may have appeared before the restart.
     if (!is_resumed_ && feed.has_source() && feed.rows() > 0) {
       for (const std::string& column : feed.source().missing_columns()) {
         notes.push_back("the column " + column + " of " + name +
@@ -687,8 +689,8 @@ std::string shape_of(const kernel::Table& table) {
   return text + "by " + table.event_time;
 }
 
-// Returns true if the node keeps state, which ties a checkpoint to the exact query (see
-// add_shape()).
+// Returns true if the plan node keeps state. A query with such a node can be restored from a
+// checkpoint only if the query is unchanged (see add_shape()).
 bool keeps_state(const kernel::Node& node) {
   switch (node.kind) {
     case kernel::Node::Kind::kSource:
@@ -747,7 +749,8 @@ Result<Barriers::Fill> Job::save() {
   writer.u8(CheckpointImage::kVersion);
   writer.bytes(kernel::engine_version());
   writer.varint(feeds_.size() + 1);
-  // The table marks and the wall clock time are stored as a dummy source with an empty name.
+  // A dummy source with an empty name stores the wall clock time and the versions ("marks") of the
+  // tables that the job changes. Marks reveal an outdated checkpoint (see worker/table_marks.h).
   writer.bytes("");
   writer.bytes(has_marks() ? save_marks() : "");
   writer.varint(sizeof(uint64_t));
@@ -861,7 +864,7 @@ Status Job::restore_queries(const Checkpoint& checkpoint, const CheckpointImage&
       // may be edited between runs, so the saved watermarks may belong to different operators.
       RETURN_IF_ERROR(query.shape.empty() ? Status::success() : (*found)->graph->restore(of_query));
       RETURN_IF_ERROR((*found)->sink->resume(query.rows));
-      // The previous process may have died before it wrote these rows.
+      // Write the checkpoint's output rows, in case the previous process died before it did so.
       const auto table = tables_.find(std::string(query.target));
       const auto choice = table == tables_.end() ? "" : option(table->second, "if_unconfirmed");
       const auto age = clock_time() - static_cast<int64_t>(image.taken_at);
@@ -869,9 +872,8 @@ Status Job::restore_queries(const Checkpoint& checkpoint, const CheckpointImage&
     }
   }
   RETURN_IF_ERROR(check_new_queries(restored));
-  // An incremental checkpoint builds on the earlier files. That is impossible if the list of
-  // queries has changed or the files belong to another job, so reset the log to force a full
-  // checkpoint.
+  // An incremental checkpoint can build on the restored files only if they belong to this job and
+  // the list of queries is unchanged. Otherwise, reset log_ to force a full checkpoint.
   const bool is_same =
       std::equal(running_.begin(), running_.end(), restored.begin(), restored.end(),
                  [](const Running& one, const Running* old) { return &one == old; });
@@ -879,8 +881,8 @@ Status Job::restore_queries(const Checkpoint& checkpoint, const CheckpointImage&
     log_ = StateLog();
     return Status::success();
   }
-  // The operators count the restored state as changes, so the next incremental checkpoint would
-  // write all of it again. An empty snapshot resets their change tracking.
+  // Reset the operators' change tracking, by calling save() with Scope::kNothing. Otherwise the
+  // next incremental checkpoint would treat all restored state as changed, and write it again.
   for (const Running& query : running_) {
     RETURN_IF_ERROR(query.graph->save(Scope::kNothing));
   }
@@ -897,7 +899,7 @@ Status Job::check_new_queries(const std::vector<const Running*>& restored) const
           std::ranges::count(restored, view) != std::ranges::count(restored, &query)) {
         return Status(Code::kPreconditionFailed,
                       "the materialized view " + node.table +
-                          " emits updates, so it can only resume with the queries that read it "
+                          " emits updates, so the queries that read it must be the same as "
                           "at the checkpoint. " +
                           kUndoOrStartOver);
       }
@@ -986,10 +988,10 @@ Status Job::publish() {
   return Status::success();
 }
 
-// Collects the result of a finished compaction, and starts another if one is due. A failed
-// compaction is retried after the next checkpoint. If it keeps failing, StateLog eventually asks
-// for a full checkpoint.
-// REQUIRES: no checkpoint is being written, because its thread modifies log_.
+// Drives the background compaction of checkpoint files: collects a finished result, and starts
+// another compaction if one is due. A failed compaction is retried after the next checkpoint. If
+// compactions keep failing, StateLog eventually asks for a full checkpoint.
+// REQUIRES: no checkpoint is being written, because the checkpoint thread modifies log_.
 void Job::join_files() {
   if (joining_.valid()) {
     if (joining_.wait_for(std::chrono::seconds(0)) != std::future_status::ready) {
@@ -1006,8 +1008,8 @@ void Job::join_files() {
 
 Result<Job::Joined> Job::join(const std::vector<CheckpointName>& files) const {
   std::vector<std::string> states;
-  // The source positions and sink rows of the last file. The compacted file keeps them, so that it
-  // represents the same checkpoint as that file.
+  // The compacted file must represent the same checkpoint as the last of `files`. So it gets a copy
+  // of that last file's head, which holds the source positions and the sink rows.
   std::string head;
   for (const CheckpointName& file : files) {
     const auto bytes = barriers_->store().read(file.text());
@@ -1035,8 +1037,9 @@ Result<Job::Joined> Job::join(const std::vector<CheckpointName>& files) const {
   return Joined{name, state.size()};
 }
 
-// Publishes a completed checkpoint, and begins the next one if it is due. Called between two
-// batches, when no rows are in flight. The last barrier blocks until all output is written.
+// If a checkpoint has completed, writes its output rows to the sinks. Then begins the next
+// checkpoint if one is due. Called between two batches, when no rows are in flight. If `is_last` is
+// set, takes the job's final checkpoint and blocks until all output is written.
 Status Job::barrier(bool is_last) {
   const size_t held = held_bytes();
   const bool is_full = held > barriers_->store().held_bytes_max();
@@ -1055,8 +1058,8 @@ Status Job::barrier(bool is_last) {
     return one.graph->delays_barrier();
   });
   if (must_wait && !is_last && !is_full && !barriers_->is_overdue()) {
-    // An operator's background thread is using its state, so a snapshot would block. Keep
-    // processing rows, and try again after the next batch.
+    // Saving the state now would block, because a background thread is using an operator's state.
+    // Postpone the checkpoint, and try again after the next batch.
     return Status::success();
   }
   RETURN_IF_ERROR(update(true));
@@ -1112,7 +1115,8 @@ Time time_of(const std::vector<PartialResult>& partials, const std::string& tabl
 
 }  // namespace
 
-// Job::Copy: the copy of the job that one reader thread runs. The main job outlives its copies.
+// Job::Copy: each reader thread runs its own copy of the job, on its share of the input. The
+// original job (the "main job") outlives all copies.
 class Job::Copy final : public Part {
  public:
   static Result<std::unique_ptr<Part>> make(const Job& whole, const Share& share) {
@@ -1177,8 +1181,8 @@ class Job::Copy final : public Part {
 
  private:
   // Passes the main job's watermark to the operators of a reader thread, so that they recognize
-  // late rows. The end of input (kEndOfTime) is withheld, or else a query such as count(*) would
-  // emit its result in every reader instead of only in the main job.
+  // late rows. kEndOfTime (the end of input) is not passed on: it would make every reader emit a
+  // result for a query such as count(*), which only the main job may do.
   // REQUIRES: the operators hold no state, so that the new watermark closes no window.
   static Status tell(Feed& feed, Time time) {
     return time == kernel::kEndOfTime ? Status::success() : feed.advance(time);
@@ -1203,9 +1207,9 @@ class Job::Copy final : public Part {
 };
 
 Status Job::read_in_parts() {
-  // The checkpoint may come from a single-threaded run that was in the middle of closing a window.
-  // Finish that window first. Otherwise merge() would give the downstream operators the readers'
-  // newer watermark before they have received the window's rows.
+  // Finish closing any window that a single-threaded run left half closed in the checkpoint. The
+  // downstream operators must receive all rows of that window before merge() passes them a newer
+  // watermark from the reader threads.
   RETURN_IF_ERROR(catch_up(nullptr));
   Order order;
   for (const auto& [name, feed] : feeds_) {
@@ -1256,9 +1260,9 @@ Status Job::merge(const std::vector<PartialResult>& partials) {
   return Status::success();
 }
 
-// Advances the main job's operators to the watermarks that the reader threads have just received,
-// and puts newer watermarks into `order` for the readers to receive next. The main job must not use
-// those yet: it would close windows for which the readers still accept rows.
+// Advances the watermarks. The main job must not get ahead of its reader threads, or it would close
+// windows for which they still accept rows. So the main job advances only to the watermarks that it
+// last sent to the readers in `order`. Then `order` is updated with the watermarks to send next.
 Status Job::tell_time(const std::vector<PartialResult>& partials, Order& order) {
   for (auto& [name, feed] : feeds_) {
     const Time reached = time_of(partials, name);
@@ -1269,8 +1273,8 @@ Status Job::tell_time(const std::vector<PartialResult>& partials, Order& order) 
       RETURN_IF_ERROR(feed.advance(told));
       told = std::max(told, reached);
     }
-    // Without checkpoints, input is never replayed, so everything that was collected can be
-    // released.
+    // Tell the readers which input will never be replayed, so that they can release it. In a job
+    // without checkpoints, this is all input that the main job has collected so far.
     order.released.at(name) = barriers_ ? feed.take_released() : feed.positions();
   }
   return Status::success();
@@ -1278,11 +1282,12 @@ Status Job::tell_time(const std::vector<PartialResult>& partials, Order& order) 
 
 // The following code handles updating queries, which retract or replace rows that they emitted
 // earlier. Their operators buffer input and process it in micro-batches called rounds (see
-// operators/rounds.h). The memory limit is checked along with the rounds.
+// operators/rounds.h). update() starts these rounds, and also checks the job's memory limit.
 namespace {
 
-// The interval between rounds while input keeps arriving. With checkpoints it can be longer: rows
-// are only written at a checkpoint, and each checkpoint is preceded by a round.
+// The interval between micro-batches while input keeps arriving. A job with checkpoints uses a
+// longer interval, because it writes output only at checkpoints, and each checkpoint calls update()
+// anyway.
 constexpr auto kUpdatePause = std::chrono::milliseconds(100);
 constexpr auto kUpdatePauseWithCheckpoints = std::chrono::seconds(1);
 // The minimum pause between two regular micro-batches, as a multiple of the last one's duration.
@@ -1335,8 +1340,8 @@ Status Job::update(bool is_seen) {
                                    [](const Running& one) { return one.graph->is_full(); });
   const bool has_rested = rest >= kRestPerUpdate * update_took_;
   const bool is_due = rest >= (barriers_ ? kUpdatePauseWithCheckpoints : kUpdatePause);
-  // Without checkpoints, `is_seen` means that the job is about to wait for input, possibly forever.
-  // The buffered rows are then always processed, so that the result does not stay out of date.
+  // In a job without checkpoints, `is_seen` means that the job is about to wait for input, possibly
+  // for ever. The buffered rows must be processed first, to bring the output up to date.
   if (!is_full && !(is_seen && !barriers_) && !(has_rested && (is_seen || is_due))) {
     return Status::success();
   }

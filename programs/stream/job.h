@@ -39,10 +39,12 @@ struct Allowance {
 
 class Job {
  public:
-  // Output says where the rows of a query without INSERT go: to standard output as JSON lines
-  // (kLines), to a table on the terminal (kTable), or nowhere (kNowhere). kRefused rejects such
-  // queries, because a job in a cluster has no standard output. kValidated is for a job that is
-  // only checked and never runs; it is planned as if all tables were unbounded.
+  // Output says what happens to the rows of a query without INSERT:
+  //   kLines       they are printed to standard output as JSON lines
+  //   kTable       they are shown as a table on the terminal
+  //   kNowhere     they are discarded
+  //   kRefused     the query is rejected, because a job in a cluster has no standard output
+  //   kValidated   the job is only checked, never run; it is planned as if tables were unbounded
   enum class Output { kLines, kTable, kNowhere, kRefused, kValidated };
 
   // Plans the scripts. Later scripts can use the tables of earlier ones. `cluster` provides the
@@ -52,8 +54,8 @@ class Job {
       const std::vector<Script>& scripts, Output output, Cluster* cluster = nullptr,
       std::unique_ptr<kernel::Engine> engine = nullptr, const Allowance& allowance = {});
 
-  // Sets the number of reader threads (parts.h). With 1, the job reads on its own thread. Call it
-  // before run().
+  // Sets the number of reader threads (parts.h). With 1, the thread that calls run() does the
+  // reading. Must be called before run().
   void divide(size_t parts) { parts_ = parts; }
   // Enables checkpoints at the interval `pause`, and makes the job resume from the newest one. Call
   // it before run().
@@ -70,18 +72,18 @@ class Job {
   // Returns one line for each reason why a query cannot run indefinitely or resume from a
   // checkpoint.
   [[nodiscard]] std::vector<std::string> objections() const;
-  // Returns one line for each query that will never emit a row, because it waits for the end of an
-  // unbounded source.
+  // Returns one line for each query that waits for the end of an unbounded source, and will
+  // therefore never emit a row.
   [[nodiscard]] std::vector<std::string> silent_queries() const;
   // Returns the warnings to print when the job ends, such as the counts of late and skipped rows.
   [[nodiscard]] std::vector<std::string> notes() const;
   [[nodiscard]] const std::vector<kernel::Statement>& statements() const { return statements_; }
   [[nodiscard]] Losses losses() const;
   [[nodiscard]] uint64_t rows_read() const;
-  // Returns the CPU time and row latencies of all generator sources together, for benchmarks. They
-  // are empty for a parallel job, whose sources belong to the reader threads.
+  // Returns the CPU time and row latencies of all generator sources together, for benchmarks. The
+  // result is empty for a parallel job, whose sources belong to the reader threads.
   [[nodiscard]] Making making() const;
-  // The costs are zero unless keep() was called.
+  // Returns the number, size and duration of checkpoints. All are zero if checkpoints are disabled.
   [[nodiscard]] BarrierCosts barrier_costs() const {
     return barriers_ ? barriers_->costs() : BarrierCosts();
   }
@@ -141,8 +143,9 @@ class Job {
   [[nodiscard]] Status flush();
   [[nodiscard]] Status preview(Running& query);
 
-  // Adapts the plan of a query to its target table. This matters mostly for queries that retract or
-  // replace their earlier rows (see operators/rounds.h).
+  // Checks that the query may write to its target table, and adapts the plan's output to that
+  // table. For example, a query that retracts or replaces its earlier rows (operators/rounds.h)
+  // must be the only query that writes to the table.
   [[nodiscard]] Status prepare(kernel::Statement& statement);
   // If a micro-batch is due, makes the operators process the rows that they have buffered. Set
   // `is_seen` if the results would become visible right away; the micro-batch then runs sooner.
@@ -163,8 +166,8 @@ class Job {
   [[nodiscard]] Status barrier(bool is_last);
   [[nodiscard]] Result<Barriers::Fill> save();
   [[nodiscard]] Status restore(const Checkpoint& checkpoint);
-  // Called when a checkpoint is complete. The sinks write the rows that it contains, and the
-  // sources release the input that it covers.
+  // Called when a checkpoint is complete. The sinks write the output rows stored in the checkpoint,
+  // and the sources release the input that was read before the checkpoint.
   [[nodiscard]] Status publish();
   // Compacts the checkpoint files into one on another thread, once the incremental changes in them
   // are as large as the full state.
@@ -177,8 +180,8 @@ class Job {
   [[nodiscard]] Status restore_queries(const Checkpoint& checkpoint, const CheckpointImage& image);
   [[nodiscard]] bool add_shape(const kernel::Plan& plan, std::string& text) const;
   [[nodiscard]] std::string shape_of_query(const Running& query) const;
-  // These functions use table marks (worker/table_marks.h) to keep the job from starting with a
-  // state that is older than the contents of its sinks.
+  // These functions prevent the job from starting with a state that is older than the contents of
+  // its sinks. They use a version number per table, called a mark (worker/table_marks.h).
   [[nodiscard]] bool has_marks() const {
     return cluster_ != nullptr && output_ != Output::kNowhere;
   }
@@ -215,8 +218,8 @@ class Job {
   std::shared_ptr<const std::string> head_;
   std::optional<Barriers> barriers_;     // declared after the members that its thread uses
   std::future<Result<Joined>> joining_;  // compaction in progress; uses the store of barriers_
-  // The earliest time for the next step of closing a large window (see catch_up()), unless the
-  // input is idle. The pause between steps leaves the job time to read new rows.
+  // catch_up() closes a large window in steps. While input rows are waiting, the next step does not
+  // start before this time, so that the job can read those rows.
   std::chrono::steady_clock::time_point next_catch_up_;
   std::chrono::steady_clock::time_point updated_ = std::chrono::steady_clock::now();
   std::chrono::steady_clock::duration update_took_ = {};

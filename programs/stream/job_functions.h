@@ -25,8 +25,8 @@ class JobFunctions final : public kernel::Outside {
   // Makes a reader thread's instance share the failure counters of `whole`, the main job's
   // instance. Call it before any function runs.
   void report_to(const JobFunctions& whole) { failures_ = whole.failures_; }
-  // Starts the child processes, so that errors in their source code are reported before any row is
-  // read.
+  // Starts the Python processes, so that errors in the source code of a Python function are
+  // reported before any row is read.
   [[nodiscard]] Status start();
 
   [[nodiscard]] Result<Call> define(const kernel::PythonFunction& function) override;
@@ -36,7 +36,8 @@ class JobFunctions final : public kernel::Outside {
   // Returns, by function, how many calls in this process failed and returned NULL because of
   // on_error = 'skip'.
   [[nodiscard]] std::map<std::string, uint64_t> failures() const;
-  // Maps each function's name to its display name in load reports, as set by the option `step`.
+  // Maps each function's name to its option `step`: the name under which the function appears in
+  // the job's per-step metrics (steps.h).
   [[nodiscard]] const std::map<std::string, std::string>& steps() const { return steps_; }
 
  private:

@@ -41,7 +41,8 @@ struct Load {
   uint64_t busy = 0;     // CPU usage in percent, averaged over the job's threads
   uint64_t blocked = 0;  // percent of the time that the job waited for sinks and checkpoints
   std::chrono::milliseconds checkpoint_time = {};  // duration of the previous checkpoint
-  // The next two fields are filled in at most once a second. In other reports they are empty.
+  // `steps` and `partitions` are collected at most once a second. They are empty in any Load that
+  // is measured in between.
   std::vector<StepLoad> steps = {};
   std::vector<PartitionLoad> partitions = {};  // the partitions with the lowest watermarks
 };

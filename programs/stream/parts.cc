@@ -85,7 +85,7 @@ void Parts::run(Runner& runner, Part& part) {
       }
     }
     if (order != nullptr) {
-      // A failure of work() is reported here, at the next collect().
+      // If an earlier work() has failed, return its error as the result of this collect().
       answer.set_value(failure.ok() ? part.collect(*order) : Result<PartialResult>(failure));
       has_work = true;
       continue;

@@ -6,14 +6,14 @@
 //   part 2: a share of each source -> operators --+- times per second -> the job -> windows, sinks
 //
 // A part never closes a window, so everything that it reads stays in its operators. The main job
-// periodically takes that state and merges it into its own. With few groups, the state is much
-// smaller than the rows. A checkpoint is independent of the parts, so the next process may use a
-// different number of them.
+// periodically takes that state and merges it into its own. With few GROUP BY keys, the state is
+// much smaller than the rows. A checkpoint does not depend on the number of parts, so that number
+// may change when the job restarts.
 //
 // All parts agree on which rows are late. The main job first announces a watermark to them while it
 // collects their state, and only then closes windows up to that watermark. So every row that a part
-// read before the announcement is included in these windows, and the part treats any later row for
-// them as late.
+// read before the announcement is included in these windows, and any row of these windows that a
+// part reads afterwards is late.
 #pragma once
 
 #include <condition_variable>

@@ -9,9 +9,9 @@
 namespace quorate::stream {
 namespace {
 
-// A checkpoint up to this size is not referenced by later checkpoints; they copy its contents
-// instead. A larger one is kept as a file that they refer to. A small state thus needs no files,
-// and a cluster can store it in the Raft log.
+// A checkpoint larger than this is kept as a file, which later checkpoints refer to. The contents
+// of a smaller checkpoint are copied into the next one. A small state thus needs no files, and a
+// cluster can store it in the Raft log.
 constexpr size_t kRepeatedBytesMax = 256 << 10;
 // With this many files, a full checkpoint is forced, because a restart must read all of them. The
 // limit is reached only if compaction keeps failing.
@@ -23,8 +23,8 @@ constexpr size_t kRewrittenBytesMax = 8 << 20;
 }  // namespace
 
 kernel::Scope StateLog::next() const {
-  // Without earlier files to refer to, an incremental checkpoint would have to contain the old full
-  // state plus the changes. A new full checkpoint is smaller than that.
+  // If files_ is empty, the last checkpoint was too small to be kept as a file. An incremental
+  // checkpoint would have to copy it and add the changes, so a full checkpoint is smaller.
   const bool is_repeated = files_.empty();
   const bool is_cheap = is_long() && whole_bytes_ <= kRewrittenBytesMax;
   return is_repeated || is_cheap || files_.size() >= kFilesMax ? kernel::Scope::kAll

@@ -1,16 +1,17 @@
 // SPDX-License-Identifier: Apache-2.0
 // StateLog: tracks which checkpoint files together hold the state of a job.
 //
-//   file of 4    [the whole state      ]
-//   file of 6    [changes][changes]
-//   newest, 9    [changes][changes][changes]     and the names of these two files
+//   checkpoint 4 (file)     [the whole state      ]
+//   checkpoint 6 (file)     [changes][changes]
+//   checkpoint 9 (newest)   [changes][changes][changes]     and the names of files 4 and 6
 //
-// A checkpoint repeats all changes since the last of these files, until they are large enough for a
-// file of their own. When the changes add up to the size of the full state, the job compacts its
-// files into one, while checkpoints continue:
+// Only the checkpoints marked "(file)" are needed by later checkpoints. A new checkpoint contains
+// all changes since the last such file. Once those changes are large enough, that checkpoint is
+// kept as a file too. When the saved changes add up to the size of the full state, the job compacts
+// its files into one, while checkpoints continue:
 //
-//   file of 6    [the whole state      ]
-//   newest, 15   [changes][changes]
+//   checkpoint 6 (file)     [the whole state      ]
+//   checkpoint 15 (newest)  [changes][changes]
 //
 // So the size of a checkpoint depends on the amount of change, not on the size of the state. A
 // small state needs no files, because each checkpoint contains all of it.
@@ -31,16 +32,18 @@ class StateLog {
  public:
   // Returns whether the next checkpoint must be full or incremental.
   [[nodiscard]] kernel::Scope next() const;
-  // Records the state that a checkpoint has saved. Returns the bytes to store in the checkpoint,
-  // and fills in the dependencies in `name`.
+  // Records the full or incremental state of a new checkpoint, and returns the bytes to store in
+  // that checkpoint. Sets `name.first` to the oldest file that the checkpoint depends on. Sets
+  // `name.is_part` to true if later checkpoints will depend on this checkpoint's file.
   [[nodiscard]] std::string add(kernel::Scope scope, std::string state, CheckpointName& name);
 
-  // Returns true if the changes are at least as large as the full state, so that compaction is
-  // worthwhile.
+  // Returns true if compaction is worthwhile: the incremental changes saved since the last full
+  // state add up to at least the size of that state.
   [[nodiscard]] bool is_long() const { return changed_bytes_ >= whole_bytes_; }
   [[nodiscard]] std::vector<CheckpointName> files() const;
-  // Records a finished compaction: the file `whole`, with `bytes` bytes of state, replaces all
-  // files up to its number. Does nothing if a newer full checkpoint has already made them obsolete.
+  // Records a finished compaction. The new file `whole` holds a full state of size `bytes`, and
+  // replaces the files of all checkpoints up to `whole.number`. Does nothing if a newer full
+  // checkpoint has already made those files obsolete.
   void replace(const CheckpointName& whole, size_t bytes);
   // Appends to `states` the full or incremental states that one checkpoint file contains. `bytes`
   // is what add() returned for that checkpoint.
@@ -48,8 +51,9 @@ class StateLog {
   // Appends the full state `state` to `bytes`, encoded as by add(), and returns the result.
   [[nodiscard]] static std::string whole(std::string_view state, std::string bytes = {});
 
-  // Returns the states that make up a checkpoint, starting with the full one. `bytes` is what add()
-  // returned for it. `read` returns these bytes for another checkpoint, given its file name.
+  // restore() returns the full state of the checkpoint `name`, followed by its incremental states.
+  // `bytes` is the content of that checkpoint, as returned by add(). `read` must return the content
+  // of an earlier checkpoint, given its file name.
   using Read = std::function<Result<std::string>(const std::string& name)>;
   [[nodiscard]] Result<std::vector<std::string>> restore(std::string_view bytes,
                                                          const CheckpointName& name,
@@ -63,7 +67,8 @@ class StateLog {
   void end_file(const CheckpointName& name);
 
   std::vector<File> files_;
-  // The states that each new checkpoint repeats, because no file in files_ contains them yet.
+  // The saved states that are not in any file of files_ yet. Each new incremental checkpoint
+  // contains a copy of them.
   std::vector<std::string> states_;
   size_t states_bytes_ = 0;
   size_t whole_bytes_ = 0;  // size of the last full state; 0: there is none yet

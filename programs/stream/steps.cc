@@ -7,7 +7,8 @@
 namespace quorate::stream {
 namespace {
 
-// Reports are rate-limited because they are stored in the Raft log.
+// The minimum time between two reports of a job's load metrics. The reports are rate-limited
+// because they are stored in the Raft log.
 constexpr auto kLoadInterval = std::chrono::seconds(1);
 
 bool begins_step(const kernel::Node& node) {
@@ -24,7 +25,8 @@ std::string name_of(const kernel::Node& node) {
   return shortened(node.text.substr(0, node.text.find('\n')));
 }
 
-// If the node calls one of the Python functions in `names`, returns its display name, or else "".
+// Returns the display name of the Python function that `node` calls. Returns "" if `node` calls
+// none of the functions in `names`.
 std::string given_name(const kernel::Node& node, const Steps::Names& names) {
   const bool may_call =
       node.kind == kernel::Node::Kind::kMap || node.kind == kernel::Node::Kind::kLookup;

@@ -5,8 +5,8 @@
 //
 //   bid --> where (price > 100) --> group by auction, window_end --> hot
 //
-// Each reader thread has its own copy of all steps (parts.h). The thread that merges their results
-// is listed last.
+// Each reader thread has its own copy of all steps (parts.h). StepLoad::busy has one value for each
+// thread. The last value belongs to the thread that merges the readers' results.
 #pragma once
 
 #include <chrono>
@@ -44,7 +44,8 @@ class Steps {
   // ---- The main job combines the work of all threads into a load report.
 
   void note(size_t thread, const std::vector<Work>& work);
-  // Returns the load since the previous report, or nothing if that was less than a second ago.
+  // Returns the load of each step since the previous report. Returns an empty list if the previous
+  // report is less than a second old.
   [[nodiscard]] std::vector<StepLoad> take_load(Clock::time_point now);
 
  private:

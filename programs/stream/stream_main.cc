@@ -275,8 +275,8 @@ int start(const Command& command, const Options& options) {
     return fail(job.status());
   }
   warn_of_cross_products(**job);
-  // Warn about queries that will never emit a row. On a terminal they show preliminary results, so
-  // no warning is needed there.
+  // Warn about queries that will never emit a final result. The warning is not needed on a
+  // terminal, where the user sees their preliminary results.
   if (command.name == "run" && !terminal) {
     warn_of_silence(**job);
   }
@@ -291,8 +291,8 @@ int start(const Command& command, const Options& options) {
   return command.run(**job);
 }
 
-// Validates scripts for `quorate stream submit`. The arguments are pairs of name and size, and the
-// texts are on standard input.
+// Validates scripts for `quorate stream submit`. `words` has the name and the size in bytes of each
+// script. The scripts themselves are read from standard input, one after another.
 int check_scripts(const std::vector<std::string>& words, bool is_for_flink) {
   std::vector<quorate::stream::Script> scripts;
   for (size_t i = 0; i + 1 < words.size(); i += 2) {

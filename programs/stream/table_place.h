@@ -11,8 +11,8 @@ namespace quorate::stream {
 
 inline constexpr std::string_view kStandardInput = "standard input";
 
-// Returns the canonical path of the table's file, or kStandardInput. Returns "" for devices and
-// other connectors.
+// Returns the canonical path of the table's file, or kStandardInput for the connector 'stdin'.
+// Returns "" if the table uses no regular file, but for example Kafka or /dev/null.
 [[nodiscard]] std::string place_of(const kernel::Table& table);
 
 }  // namespace quorate::stream

@@ -12,7 +12,8 @@
 namespace quorate::stream {
 namespace {
 
-// Returns the indexes of the key columns. The list is empty if the key is some other expression.
+// Returns the indexes of the columns that form the table's key. Returns an empty list if the key
+// does not consist of plain columns.
 std::vector<size_t> key_columns(const kernel::Table& table) {
   std::vector<std::string> names = table.key;
   const std::string key = option(table, "key");
@@ -51,12 +52,14 @@ Result<kernel::Chain> compile_key(kernel::Engine& engine, const kernel::Table& t
                         "SELECT (" + key_expression(target) + ")::VARCHAR FROM edge");
 }
 
-// Pace says when a node emits rows: as events arrive, when a window closes, when a session ends, at
-// the end of the input, or (for a UNION ALL) at times that have no common order.
+// Pace says when a node of the query plan emits rows: as events arrive (kEvents), when a window
+// closes (kWindows), when a session ends (kSessions), or at the end of the input (kEnd). kMixed is
+// for a UNION ALL whose branches emit rows in no defined order relative to each other.
 enum class Pace : uint8_t { kEvents, kWindows, kSessions, kEnd, kMixed };
 
-// Returns when the node `number` emits its rows. On the way, it makes session and lookup nodes keep
-// their rows in order, and sets `has_union` if the rows pass through a UNION ALL.
+// Returns the Pace of the plan node `number`, by following its inputs. As a side effect, it makes
+// the session and lookup nodes that it visits keep their rows in order. Sets `has_union` if it
+// visits a UNION ALL.
 Pace find_pace(kernel::Plan& plan, size_t number, const FindView& view, bool& has_union) {
   using enum kernel::Node::Kind;
   kernel::Node& node = plan.nodes[number];
@@ -97,7 +100,7 @@ Status prepare_updates(kernel::Engine& engine, const kernel::Table& target, kern
   if (option(target, "delivery") == "at_least_once") {
     return fail(
         "this query emits updates, which cannot be delivered at least once: a restart "
-        "would not retract the rows since the last checkpoint");
+        "would not retract the rows written since the last checkpoint");
   }
   const std::string key = key_expression(target);
   if (key.empty()) {

@@ -14,9 +14,9 @@ using FindView = std::function<kernel::Plan*(const std::string&)>;
 // Makes the plan emit upserts if the table has a key. Fails if the table cannot accept the result.
 [[nodiscard]] Status prepare_updates(kernel::Engine& engine, const kernel::Table& target,
                                      kernel::Plan& plan);
-// Adapts an append-only plan to a table with a key. A later row replaces an earlier one with the
-// same key, but rows that are emitted together, as by one window, have no order. The plan therefore
-// gets a node that fails if two such rows have the same key.
+// Adapts an append-only plan to a table with a key, where the last row for each key wins. Rows that
+// are emitted together, such as the results of one window, have no order, so the winner would be
+// undefined. This function therefore adds an operator that fails if two such rows share a key.
 [[nodiscard]] Status prepare_final_rows(kernel::Engine& engine, const kernel::Table& target,
                                         kernel::Plan& plan, const FindView& view);
 

@@ -76,7 +76,7 @@ Result<Bundle> read_bundle(std::string_view text) {
   bundle.roots = runner::texts_of(runner::array_of(value.get_object(), "roots"));
   for (const std::string& root : bundle.roots) {
     if (!root.starts_with("/") || root.size() < 2 || has_step_up(root)) {
-      return Status(Code::kInvalidArgument, "a root must be an absolute path, not " + root);
+      return Status(Code::kInvalidArgument, "a root directory must be absolute, not " + root);
     }
   }
   for (const json::value& each : runner::array_of(value.get_object(), "files")) {

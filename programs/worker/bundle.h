@@ -24,7 +24,8 @@ struct BundleFile {
 };
 
 struct Bundle {
-  // The top-level directories of the files. The worker mounts its copies at the same paths.
+  // The directories on the client that contain all `files`. The worker mounts its copy of each
+  // directory at the path that the directory has on the client.
   std::vector<std::string> roots;
   std::vector<BundleFile> files;
 };

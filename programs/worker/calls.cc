@@ -190,7 +190,7 @@ client::Answered<V> Calls::ask(const V& verb, client::Call how) {
   return client::ask(client_, verb, std::move(how));
 }
 
-// A long poll needs a separate connection with longer timeouts.
+// Sends `verb` as a long poll, on a separate connection whose timeouts are longer than `wait`.
 template <class V>
 client::Answered<V> Calls::wait(const V& verb, Duration wait) {
   if (!waiting_ || waited_ < wait) {

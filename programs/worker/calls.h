@@ -65,9 +65,9 @@ struct TaskResult {
   std::string message = {};
   std::string output = {};  // possibly compressed and truncated; see pack() in result_text.h
   uint64_t output_size = 0;
-  // The results of all tests in this task, if the list had to be shortened to fit into `output`
-  // (see pack_records()). This field is not sent to the cluster; the client fetches it from the
-  // worker.
+  // The complete list of this task's test results. It is set only if `output` had room for just a
+  // shortened list (see pack_records()). This field is not sent to the cluster; the client fetches
+  // it from the worker.
   std::string whole_records = {};
 };
 
@@ -115,8 +115,8 @@ struct RunEvents {
 
 class Calls {
  public:
-  // `is_over` lets the owner abort a blocking call, for example on Ctrl-C. It is polled while a
-  // call waits, and the call fails as soon as it returns true.
+  // `is_over` lets you abort a blocking call, for example on Ctrl-C. A waiting call polls
+  // is_over(), and fails as soon as the result is true.
   explicit Calls(const client::Options& options, std::function<bool()> is_over = {});
 
   // ---- workers ----
@@ -124,8 +124,9 @@ class Calls {
   // later calls.
   [[nodiscard]] Result<uint64_t> register_worker(const WorkerOffer& offer);
   // Want says whether lease_tasks() asks for more tasks. In either case, the call lists the
-  // attempts that the worker has (`held`). If an earlier response was lost, the cluster sees that
-  // its tasks are missing from the list, and reassigns them. See service/task/worker_verbs.h.
+  // attempts that the worker has (`held`). The cluster uses this list to find tasks that it
+  // assigned in a response that never arrived, and reassigns those tasks. See
+  // service/task/worker_verbs.h.
   enum class Want : uint8_t {
     kNone,
     // Leases as many tasks as the worker has room for. The cluster also assigns more tasks as room
@@ -201,7 +202,8 @@ struct Amounts {
   tasks::Slots slots = {};
 };
 
-// `flag` is the name of the option, for error messages.
+// Parses a resource list such as "cpu=2,memory=4g". `flag` is the name of the command-line option,
+// for error messages.
 [[nodiscard]] Result<Amounts> read_amounts(std::string_view text, std::string_view flag);
 // Parses a size such as "512m" or "16g" into bytes.
 [[nodiscard]] Result<uint64_t> read_bytes(std::string_view text, std::string_view flag);

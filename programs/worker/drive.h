@@ -25,8 +25,8 @@ enum class TestExit : int {
 struct DriveOptions {
   Duration deadline;   // zero: none
   std::string folder;  // for temporary files of the run
-  // The command that starts pytest; unset for other tools. With pytest, the tests are not known in
-  // advance, because the processes that run them also discover them.
+  // The command that starts pytest; unset for other tools. With pytest, the list of tests is not
+  // known in advance: the pytest processes discover the tests during the run.
   std::optional<runner::Command> pytest;
   bool whole = false;    // each pytest process imports all test files before it runs a test
   bool divides = false;  // the tests of a file may run in different processes

@@ -85,8 +85,8 @@ constexpr Duration kOutageMax = Duration::seconds(60);  // longest cluster outag
 // After waiting this long for a worker, the client prints what it is waiting for.
 constexpr Duration kSilence = Duration::seconds(1);
 constexpr Duration kShortPoll = Duration::millis(10);
-// The first poll waits up to this long for the command to end, and ignores other state changes. A
-// short command therefore needs only one poll.
+// The timeout of the first long poll for the command's state. That poll returns early only when the
+// command ends, not when it starts, so a short command needs only one poll.
 constexpr Duration kShort = Duration::millis(30);
 // This process sends a keep-alive every kRenewCommand. If none arrives for this long, for example
 // because the process was killed, the cluster cancels the command.
@@ -226,8 +226,8 @@ class Conversation {
     Instant heard_at = began_;
     for (uint64_t after = 0;;) {
       // This thread alternates between polling the cluster for the command's state and reading
-      // output from the worker. While there may be output, keep the poll short so as not to delay
-      // it.
+      // output from the worker. A long poll would delay the output, so polls are short while output
+      // may arrive.
       const bool is_running = newest_.state == TaskUpdate::State::kRunning;
       const bool is_reading = is_running && (attempt_ != newest_.attempt || can_read());
       const bool is_first = !std::exchange(has_asked_, true);

@@ -60,7 +60,8 @@ class FileSender {
   FileSender& operator=(const FileSender&) = delete;
 
   // Starts a thread that offers the files to the worker at `address`, unless such a thread exists
-  // already. `attempt` is the ID of any attempt on that worker; only its run number is used.
+  // already. `attempt` is the ID of any task execution on that worker. It is needed only because it
+  // contains the ID of the test run.
   void serve(const std::string& address, const std::string& attempt);
   // Asks all workers to end the pytest processes of this run, and returns their logs and errors.
   [[nodiscard]] SessionEnds end_sessions();
@@ -68,8 +69,8 @@ class FileSender {
   void collect(Collector& collector);
   // Returns the errors that occurred since the last call.
   [[nodiscard]] std::vector<std::string> take_problems();
-  // Returns the error of the `list` callback if it rejected the project's files, for example
-  // because the user must first decide about git-ignored files. Retrying does not help then.
+  // Returns the error if the `list` callback has refused to list the project's files. For example,
+  // the user may first have to say whether git-ignored files are sent. A retry would not help.
   [[nodiscard]] Status refusal();
 
  private:

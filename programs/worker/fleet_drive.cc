@@ -64,7 +64,7 @@ class RunFollower {
   // Starts the threads once the run exists in the cluster. Further calls do nothing.
   void begin();
   // Marks a task that runs several tests. Their individual results are encoded in the task's
-  // output, which the follower must therefore fetch even if the task passes.
+  // output, so this class must fetch the output even if the task passes.
   // REQUIRES: the task has not been submitted yet.
   void expect_many_results(runner::TaskPosition task);
   // Adds the state of the workers to the updates. A background thread calls this periodically.
@@ -519,8 +519,9 @@ class FleetDrive {
 
   // ---- submission -------------------------------------------------------------------------------
 
-  // Submits tasks in batches. For pytest, the last batch is not marked as final, because tests may
-  // have to be submitted again; run_pytest() sends the final, empty batch.
+  // Submits tasks in batches. The last batch normally tells the cluster that no more tasks follow.
+  // With pytest, tests may have to be resubmitted, so run_pytest() says that later, with an empty
+  // batch.
   void submit(std::vector<FleetTask> tasks, bool are_repeated = false) {
     const bool is_last = !options_.pytest;
     std::vector<tasks::NewTask> batch;
@@ -600,9 +601,9 @@ class FleetDrive {
            Machine::now() >= give_up_at_;
   }
 
-  // Runs the pytest tasks until every result is confirmed. A result is confirmed once the pytest
-  // process that produced it has finished its session, because fixture teardown can still fail.
-  // Unconfirmed tests are submitted again, at most kRepetitionsMax times.
+  // Runs the pytest tasks. Fixture teardown can still fail after a test has passed, so a result is
+  // only confirmed when its pytest process has finished its session. Tests whose results remain
+  // unconfirmed are submitted again, at most kRepetitionsMax times.
   void run_pytest() {
     for (int repetitions = 0;; ++repetitions) {
       while (!is_over() && (!has_submitted_all_ || tracker_.has_open_tasks())) {
@@ -647,7 +648,7 @@ class FleetDrive {
     text += updates.unfit;
     if (const Status refusal = files_.refusal(); !refusal.ok() && exit_ == TestExit::kPassed) {
       cancel("the files cannot be sent", TestExit::kInfrastructure);
-      text += "The workers might miss tests: " + refusal.message() +
+      text += "Cannot send all files, so the workers might miss tests: " + refusal.message() +
               ". To run the tests here: --local\n";
     }
     if (updates.has_no_worker && !has_ended_ && exit_ == TestExit::kPassed) {

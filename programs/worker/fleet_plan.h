@@ -42,8 +42,8 @@ struct FleetPlan {
                                                  const std::vector<std::string>& groups,
                                                  const TestOptions& options);
 // Returns one task for a whole pytest file; the worker collects the file's tests. `is_listed` means
-// that the client imported the file successfully. If the import then fails on a worker, that worker
-// is considered broken, not the test.
+// that the client imported the file successfully. In that case, an import failure on a worker is
+// blamed on the worker, and does not count as a test failure.
 [[nodiscard]] FleetTask plan_pytest_file(const std::string& file, const TestOptions& options,
                                          bool is_listed);
 // Returns the pytest tasks that run any of `tests`.

@@ -105,8 +105,8 @@ Status not_shown(int error) {
 
 }  // namespace
 
-// A child process creates the namespaces. It waits on the `lifeline` pipe until this process has
-// opened them through /proc, and then exits.
+// A child process creates the namespaces and the mounts. The child must stay alive until this
+// process has opened the namespaces through /proc, so it blocks on the `lifeline` pipe.
 Result<std::vector<runner::Descriptor>> make_view(const std::vector<Place>& places,
                                                   const std::string& scratch) {
   Result<runner::Pipe> result = runner::make_pipe();

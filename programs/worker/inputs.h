@@ -62,9 +62,9 @@ class Inputs {
     std::vector<Place> places = {};
     bool is_set_up = false;
   };
-  // Returns the state of the files for the test run with the number `run`. The first call registers
-  // the run and its key; uploads are rejected before that. If the number is known with a different
-  // key, it came from another cluster, and the old files are discarded.
+  // Returns the state of the files of test run number `run`. The first call registers the run and
+  // its secret `key`; uploads are rejected before that. If `key` differs from the registered key,
+  // the stored files belong to another cluster's run with the same number, and are discarded.
   [[nodiscard]] Found find(const std::string& run, const std::string& key);
   // Records that the project's setup command (such as `npm ci`) has succeeded in this run's copy of
   // the files, so that it does not run again for later tasks.
@@ -83,8 +83,8 @@ class Inputs {
   [[nodiscard]] Result<std::vector<std::string>> take_list(const std::string& run,
                                                            std::string_view text);
   [[nodiscard]] Status take_contents(const std::string& run, std::string_view pieces);
-  // Returns the files that the run's tests produced, for --collect: those below `folder` that match
-  // a glob and are new or differ from the uploaded version.
+  // Returns the files that the run's tests created or modified, for --collect. Only files below
+  // `folder` that match one of `globs` are included.
   [[nodiscard]] Result<tasks::Bundle> find_made(const std::string& run, const std::string& folder,
                                                 const std::vector<std::string>& globs) const;
   // Returns a chunk of one of the run's files, or "" at the end of the file or on error.

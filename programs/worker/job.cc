@@ -180,8 +180,8 @@ runner::Command Job::complete(runner::Command command) const {
 
 runner::Command Job::command_of(const Task& task) const {
   runner::Command command = task.payload.command;
-  // An ordinary command gets the task's time limit. A command with an adapter, such as `go test`,
-  // keeps the time limit from the payload instead. That limit starts again with each retry.
+  // An ordinary command gets the task's time limit. A test tool with an adapter, such as `go test`,
+  // keeps the limit from the task's payload, which applies to each retry separately.
   if (command.adapter.empty()) {
     command.time_limit = task.lease.time_limit;
   }

@@ -102,7 +102,8 @@ class Job {
   bool is_running_ = false;
   std::optional<runner::Report> report_;  // final once the process has exited
 
-  // The next two fields are used for all other jobs. `programs_` lists their GoogleTest programs.
+  // The next two fields are used unless the job is a single command. `programs_` lists the job's
+  // GoogleTest programs.
   std::unique_ptr<runner::Run> run_;
   std::vector<runner::Command> programs_;
 };

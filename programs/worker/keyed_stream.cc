@@ -71,7 +71,8 @@ void set_socket_timeout(int socket, Duration timeout) {
   (void)setsockopt(socket, IPPROTO_TCP, TCP_NODELAY, &on, sizeof(on));
 }
 
-// A socket and its registration with a Hangup.
+// A connected socket. While `hangup` is held, another thread can abort blocking calls on the socket
+// (see Hangup).
 struct Connected {
   runner::Descriptor socket;
   std::shared_ptr<void> hangup;

@@ -13,8 +13,9 @@
 //   contents PIECES       "ok"
 //   end                   ends the run's pytest processes; "ended", their logs, and the errors
 //                         of their sessions
-//   text NAME             "ok " and a text that is too long for the cluster: all records of an
-//                         attempt, or for kDefectText why the worker cannot run the tasks
+//   text NAME             "ok " and a text that is too long to store in the cluster. If NAME is an
+//                         attempt, the text has all its records. If NAME is kDefectText, the text
+//                         says why the worker cannot run the tasks.
 //   made FOLDER GLOBS     (one per line) the list of matching files that tasks have changed
 //   read OFFSET PATH      "ok " and a chunk of such a file
 //

@@ -121,7 +121,7 @@ void Journal::finish(const std::vector<std::string>& attempts) {
   }
 }
 
-// Write errors are ignored. At worst, a task runs again after a crash.
+// Write errors are ignored. At worst, a crash loses an unreported result, and its task runs again.
 void Journal::append(const std::string& lines) {
   const ssize_t count = ::write(file_.get(), lines.data(), lines.size());
   size_ += count > 0 ? static_cast<uint64_t>(count) : 0;
@@ -299,9 +299,9 @@ void Link::pause(Duration duration) {
 }
 
 // Registers the worker and stores the new registration number in instance_. `known` is the number
-// that the cluster has rejected; if instance_ differs from it, another thread has already
-// registered again. Only one thread registers at a time, because the cluster would treat two
-// concurrent registrations as rival workers with the same name.
+// that the cluster has rejected. If instance_ != known, another thread has already registered
+// again, and this call does nothing. Only one thread registers at a time, because the cluster would
+// treat two concurrent registrations as rival workers with the same name.
 Status Link::register_again(Calls& calls, uint64_t known) {
   const std::lock_guard alone(registering_);
   {
@@ -373,8 +373,8 @@ void Link::take_all() {
   });
   uint64_t number = 0;
   uint64_t instance = 0;
-  // The cursor for next(). While it is unset, the loop calls lease_tasks() instead, which also
-  // synchronizes the list of held attempts with the cluster.
+  // The position from which calls.next() long-polls for new tasks. While `last` is unset, the loop
+  // calls lease_tasks() instead, which also tells the cluster which attempts this worker holds.
   std::optional<uint64_t> last;
   while (true) {
     {
@@ -391,8 +391,8 @@ void Link::take_all() {
     if (!taken.ok()) {
       last.reset();
       // If the outcome is unknown, the cluster may have leased tasks that never arrived here. Retry
-      // at once: lease_tasks() lists the attempts that we hold, and the cluster takes back the
-      // rest.
+      // at once: lease_tasks() sends the list of attempts that we hold, and the cluster takes back
+      // any of our leases that are not on that list.
       if (taken.status().code() != Code::kUnknownOutcome &&
           !handle_trouble(calls, instance, taken.status())) {
         pause(kPause);
@@ -400,7 +400,8 @@ void Link::take_all() {
       continue;
     }
     (void)handle_trouble(calls, instance, Status());
-    // If a long poll returned no tasks, clear the cursor so that lease_tasks() is called next.
+    // After a long poll that returned no tasks, clear `last`. The next iteration then calls
+    // lease_tasks(), which tells the cluster again which attempts this worker holds.
     last = last && taken->leases.empty() ? std::nullopt : std::optional(taken->last);
     accept(std::move(*taken));
   }
@@ -438,9 +439,9 @@ void Link::take_no_more(uint64_t number) {
   }
 }
 
-// Processes the cancellations in a heartbeat response. A cancellation can overtake the response
-// that assigns the attempt to this worker. An unknown attempt is therefore added to stopped_, so
-// that it will not start when it arrives, and is reported as stopped right away.
+// Processes the cancellations in a heartbeat response. A cancellation can arrive before the attempt
+// that it cancels. The worker then reports the attempt as lost right away, and adds it to stopped_
+// so that it does not start when it arrives.
 // REQUIRES: mutex_ is held, and `held` is sorted.
 void Link::take_orders(const tasks::verbs::Beaten& beaten, const std::vector<std::string>& held) {
   std::vector<std::string> unknown;
@@ -478,9 +479,9 @@ void Link::beat_all() {
     if (beaten.ok()) {
       take_orders(*beaten, held);
     }
-    // While the worker has tasks, it sends heartbeats more often, because their responses carry
-    // cancellations. When an idle worker receives a task, it still waits one short interval before
-    // the next heartbeat, since most tasks finish within that time.
+    // While the worker has tasks, it sends heartbeats more often, because the responses carry
+    // cancellations. A task that arrives at an idle worker does not trigger a heartbeat at once.
+    // The worker first waits for the shorter interval, within which most tasks finish.
     if (held_.empty()) {
       changed_.wait_for(lock, in_nanos(usual), [&] { return ends_ || !held_.empty(); });
     }

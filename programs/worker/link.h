@@ -135,7 +135,8 @@ class Link {
   Journal journal_;
   LinkUpdates updates_;
   std::set<std::string> held_;  // attempts that are leased and not yet acknowledged
-  // Attempts that the cluster cancelled before their lease arrived here. They must not start.
+  // Attempts whose cancellation reached this worker before their assignment did. The worker must
+  // not start them.
   std::set<std::string> stopped_;
   std::deque<tasks::TaskResult> results_;
   std::deque<Refusal> refusals_;

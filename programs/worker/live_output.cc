@@ -15,9 +15,9 @@ constexpr std::string_view kCutBegin = "\n[... ";
 constexpr std::string_view kCutEnd = " bytes left out ...]\n";
 
 // Finds the marker "[... N bytes left out ...]" that replaces the middle of a long output. The task
-// may have printed similar lines itself. The real marker is the one for which N plus the remaining
-// bytes equals the original `size`. If there is none, because the output was truncated twice, the
-// first marker is returned.
+// may have printed similar lines itself. For the real marker, N plus the size of the text around
+// the marker equals `size`, the size of the original output. If the output was truncated twice, no
+// marker passes this check, and the first marker is returned.
 std::string_view find_cut(std::string_view kept, uint64_t size) {
   std::string_view first;
   for (size_t at = kept.find(kCutBegin); at < kept.size(); at = kept.find(kCutBegin, at + 1)) {

@@ -47,7 +47,7 @@ class LiveOutput {
   };
   // Continues reading where the last call for the same attempt stopped.
   [[nodiscard]] Read read(const std::string& address, const std::string& attempt);
-  // Returns the number of bytes of `attempt` that were passed to `on_output`.
+  // Returns how many bytes of the attempt's output have been passed to `on_output`.
   [[nodiscard]] uint64_t size(const std::string& attempt) const {
     return attempt == attempt_ ? size_ : 0;
   }
@@ -62,7 +62,8 @@ class LiveOutput {
   Frames frames_;
 };
 
-// Rest: the part of a task's output after a given offset, taken from the cluster's truncated copy.
+// Rest: a task's output from a given offset on. It comes from the copy that the cluster stores,
+// which omits the middle of a long output.
 struct Rest {
   std::string text;      // contains a marker line where bytes are missing
   uint64_t missing = 0;  // number of bytes that the cluster's copy lacks

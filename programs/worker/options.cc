@@ -33,7 +33,7 @@ constexpr Flag kFlags[] = {
     {"--collect", "GLOB", "fetch matching files that tests create on workers; may be repeated"},
     {"--alone", "", "ctest, gtest: run every test in a process of its own"},
     {"--lazy", "", "pytest: import a test file only in the process that runs it"},
-    {"--divide", "", "pytest: the tests of one file may run in different processes"},
+    {"--divide", "", "pytest: allow splitting a file's tests across processes"},
     {"--python", "PROGRAM",
      "pytest: the interpreter (default: the one that the pytest in PATH uses)"},
     {"--resource-spec-file", "FILE", "ctest: the resources available to RESOURCE_GROUPS"},
@@ -137,7 +137,7 @@ Status apply(std::string_view flag, const std::string& value, TestOptions& optio
   }
   if (flag == "--slots") {
     options.has_slots = value != "auto";
-    // pytest-xdist accepts "-n auto", which is our default.
+    // Accept "auto", as in pytest-xdist's "-n auto". It keeps the default of one slot per CPU.
     return value == "auto" ? Status() : read_count(flag, value, kSlotsMax, options.slots);
   }
   if (flag == "--retries") {
@@ -220,8 +220,8 @@ Result<TestOptions> parse_test_options(const std::string& tool,
       return Status(Code::kInvalidArgument, name + " takes no value");
     }
     RETURN_IF_ERROR(apply(flag->name, value.value_or(""), options));
-    // A value of 0 or 1 selects a single, ordinary pytest process. The exception is "-n 1", which
-    // starts one worker process, as it does with pytest-xdist.
+    // With 0 or 1 slots, pytest runs as a single, ordinary process. The exception is the spelling
+    // "-n 1", which starts one worker process, as it does with pytest-xdist.
     if (flag->name == "--slots") {
       options.is_plain = value == "0" || (value == "1" && name != "-n");
     }
@@ -259,8 +259,8 @@ Result<client::Options> cluster_of_run(TestOptions options, const runner::PastRu
 std::string cluster_suite(const std::string& suite) {
   std::error_code error;
   const fs::path here = fs::current_path(error);
-  // Make the build tree's path relative, so that two checkouts such as "ctest /home/me/web/build"
-  // and "ctest /src/web/build" get the same name, "web: ctest build".
+  // A suite should have the same name wherever the project is checked out, so make the build path
+  // relative. "ctest /home/me/web/build" and "ctest /src/web/build" both become "web: ctest build".
   const size_t space = suite.find(' ');
   std::string name = here.filename().string() + ": " + suite.substr(0, space);
   if (space != std::string::npos) {

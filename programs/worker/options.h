@@ -34,7 +34,7 @@ struct TestOptions {
   bool last_failed = false;
   // If set, only these tests run. Used for reruns; there is no flag for it.
   std::optional<std::vector<std::string>> only;
-  // For `quorate test rerun`, which resumes an interrupted run: the results that it already has.
+  // When `quorate test rerun` resumes an interrupted run, these are the results of that run so far.
   std::vector<runner::PastResult> earlier;
   bool alone = false;
   bool lazy = false;
@@ -56,7 +56,8 @@ struct TestOptions {
 
 // Returns the cluster addresses from --node or QUORATE_NODES, or "" for a local run.
 [[nodiscard]] std::string nodes_of(const TestOptions& options);
-// Returns the client options for that cluster, or nullopt for a local run.
+// Returns the client options for the cluster in --node or QUORATE_NODES, or nullopt for a local
+// run.
 [[nodiscard]] Result<std::optional<client::Options>> cluster_of(const TestOptions& options);
 // Returns the client options for the cluster that executed the earlier test run `run`. --node
 // overrides the recorded addresses. Fails if no cluster is known.

@@ -24,10 +24,11 @@ namespace quorate::worker {
 namespace {
 
 constexpr auto kExitTimeout = std::chrono::seconds(30);
-// The maximum number of stored sessions; beyond it, the oldest is evicted. A limit is needed
-// because a client that is killed never ends its session.
+// The maximum number of test runs for which this worker stores a session (see Sessions). At the
+// limit, the oldest session is evicted. The limit is needed because a client that is killed never
+// ends its session.
 constexpr size_t kSessionsMax = 1'000;
-// The logs of a session must fit into one message of a KeyedStream.
+// The logs of one test run (session) must fit into a single message to the client (KeyedStream).
 constexpr size_t kSessionLogBytesMax = 60 * 1024 * 1024;
 constexpr size_t kAllLogBytesMax = 4 * kSessionLogBytesMax;
 
@@ -88,8 +89,8 @@ std::string Sessions::extract_text(const std::string& run, const std::string& na
   return text ? std::move(text.mapped()) : "";
 }
 
-// Drops the logs and texts of the oldest sessions while the total exceeds kAllLogBytesMax. They
-// would otherwise accumulate, because a client that was killed never fetches them.
+// Drops the results (`logs` and `texts`) of the oldest sessions, until the remaining results fit
+// into kAllLogBytesMax. The limit is needed because a killed client never fetches its results.
 void Sessions::make_room() {
   std::map<uint64_t, Session*, std::greater<>> newest_first;
   for (auto& [name, session] : sessions_) {
@@ -389,8 +390,8 @@ Result<std::string> OutputServer::respond(const std::string& run, std::string_vi
   return std::string(inputs_.is_wanted(run) ? "yes" : "no");
 }
 
-// `request` is an attempt ID and an offset: "3-17-4711 0". A client may only read the output of the
-// run whose key it has presented.
+// Sends a task's output to the client. `request` is an attempt ID and a start offset, such as
+// "3-17-4711 0". A client may only read the output of the run whose secret key it has presented.
 void OutputServer::send_output(const tasks::KeyedStream& client, std::string_view request) {
   const size_t space = std::min(request.find(' '), request.size());
   const std::string batch = runner::batch_of(std::string(request.substr(0, space)));

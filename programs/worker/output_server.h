@@ -29,33 +29,35 @@ namespace quorate::worker {
 // fixtures are torn down when it exits, and may fail then. The client therefore ends the session
 // before it reports the outcome of the run.
 //
-// For runs of any tool, a session also holds texts that are too long to pass through the cluster.
+// A session also stores texts for the client that are too long to send through the cluster (see
+// keep()). This feature is not limited to pytest runs.
 class Sessions {
  public:
   // ---- for the thread that runs the tasks ----
-  // `run` is the run number. `wake` is an eventfd, signalled when a client asks to end the session.
+  // Opens the session of the run with the number `run` and the secret key `key`. `wake` is an
+  // eventfd that is signalled when a client asks to end the session.
   void begin(const std::string& run, const std::string& key, int wake);
   void add_error(const std::string& run, const std::string& text);
   // Stores `text` under `name` until the run's client fetches it. An oversized text is dropped.
   void keep(const std::string& run, const std::string& name, std::string text);
-  // Stores the log that a pytest process sent at the end of its session. A log that exceeds the
-  // size limit is dropped. The client then cannot verify that session's teardown, and reruns its
-  // tests.
+  // Stores the log that a pytest process sent at the end of its session. The log is dropped if the
+  // run's logs would exceed their size limit. Without the log, the client cannot verify the
+  // teardown of that process, and reruns the tests that the process ran.
   void add_log(const std::string& run, const std::string& log);
   [[nodiscard]] bool must_end(const std::string& run) const;
-  // Marks a session as finished unless its run is in `living`, the runs that still have pytest
-  // processes. This wakes any thread that is waiting for such a session in end().
+  // `living` lists the runs that still have pytest processes. Marks the sessions of all other runs
+  // as finished, and wakes the threads that wait for those sessions in end().
   void finish_others(const std::set<std::string>& living);
   // Called on shutdown. Pending and future calls of end() return immediately.
   void close();
 
   // ---- for the connection threads ----
-  // Returns "" if the run has no session here.
+  // Returns the run's secret key, or "" if the run has no session on this worker.
   [[nodiscard]] std::string key_of(const std::string& run) const;
   // Removes and returns the text that keep() stored under `name`. Returns "" if there is none.
   [[nodiscard]] std::string extract_text(const std::string& run, const std::string& name);
-  // Asks the run's pytest processes to exit and waits for them. Returns one line with their logs,
-  // separated by spaces, followed by their errors.
+  // Asks the run's pytest processes to exit and waits for them. The first line of the result has
+  // the strings passed to add_log(), each followed by a space. The other lines are error messages.
   [[nodiscard]] std::string end(const std::string& run);
 
  private:
@@ -86,7 +88,7 @@ class OutputServer {
                                                                    Sessions& sessions);
   // Waits for a limited time until clients have received the outputs that they are reading.
   ~OutputServer();
-  // Returns host:port with the actual port.
+  // Returns the server's host:port. If start() was given port 0, this has the port that was picked.
   [[nodiscard]] const std::string& address() const { return address_; }
 
  private:

@@ -18,8 +18,8 @@ constexpr size_t kPieceBytes = 256 * 1024;
 constexpr auto kWaitMax = std::chrono::milliseconds(200);
 // The output of one job may use at most 1/kShare of the disk space set with --keep-output.
 constexpr uint64_t kShare = 4;
-// The worker looks for old files to evict whenever it has written another 1/kScansPerCapacity of
-// that disk space.
+// The worker looks for old files to evict each time it has written 1/kScansPerCapacity of the size
+// set with --keep-output.
 constexpr uint64_t kScansPerCapacity = 16;
 constexpr int kOnlyForOwner = 0600;
 
@@ -93,8 +93,8 @@ void Outputs::close(const std::string& batch) {
   }
 }
 
-// Returns the secret key of a run. The key is taken from the name of an output file
-// (RUN-TOKEN.KEY), so it is still available after the worker has restarted.
+// Returns the secret key of a run, or "" if the run has no output file here. The key is stored in
+// the names of the output files (RUN-TOKEN.KEY), so that it survives a restart of the worker.
 std::string Outputs::key_of(const std::string& run) const {
   const std::string begin = run + "-";
   {

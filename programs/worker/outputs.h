@@ -4,8 +4,8 @@
 // The cluster keeps only the beginning and the end of an output. The complete output stays here
 // until the size limit is reached; then the oldest files are removed.
 //
-// One thread writes; other threads may read concurrently. A file name contains the key of its run,
-// so only a client that knows the key can read the file.
+// One thread writes; other threads may read concurrently. Each run has a secret key, which is part
+// of the names of its files, so only a client that knows the key can read them.
 #pragma once
 
 #include <condition_variable>
@@ -31,9 +31,9 @@ class Outputs {
   void open(const std::string& batch, const std::string& key, bool has_frames);
   void write(const std::string& batch, runner::Stream stream, std::string_view bytes);
   void close(const std::string& batch);
-  // Returns the key of a run that has outputs here, or "".
+  // Returns the secret key of the run, or "" if this worker has no output of that run.
   [[nodiscard]] std::string key_of(const std::string& run) const;
-  // Returns the number of bytes that the job's processes have written, or 0 after close().
+  // Returns how many bytes of output the job with the ID `batch` has written; 0 after close().
   [[nodiscard]] uint64_t size(const std::string& batch) const;
 
   struct Piece {
@@ -73,7 +73,7 @@ class Outputs {
 [[nodiscard]] std::string frame_head(runner::Stream stream, size_t size);
 
 // Removes the least recently modified files of `folder` until the rest total at most `bytes_max`.
-// Files whose name without its extension is in `used` are kept.
+// `used` lists the files that must be kept, by name without the extension.
 void remove_oldest(const std::string& folder, uint64_t bytes_max,
                    const std::set<std::string>& used = {});
 

@@ -644,9 +644,9 @@ runner::Record summary_of(std::span<const runner::Record> records) {
 
 }  // namespace
 
-// Shrinks the records in steps until they fit into a task result. It first truncates messages and
-// outputs, then drops them except for the first failures. Finally it moves the failed tests to the
-// front and replaces more and more records at the end with a single summary record.
+// Encodes test records, shrinking them in steps until they fit into a task result. Step 1 truncates
+// messages and outputs. Step 2 keeps these texts only for the first failed tests. Step 3 moves the
+// failed tests to the front, and replaces a growing tail of the list with one summary record.
 std::string pack_records(std::vector<runner::Record> records, std::string* whole) {
   std::string lines = lines_of(records, SIZE_MAX);
   std::optional<std::string> packed = pack_whole(lines);

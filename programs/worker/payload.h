@@ -25,8 +25,8 @@ namespace quorate::tasks {
 
 struct Payload {
   runner::Command command;  // runs the test in its own process
-  // The GoogleTest program that contains the test. Tests of one program that are leased together
-  // run in a single process.
+  // The GoogleTest program that contains the test. If a worker leases several tests of this program
+  // at once, it runs them in a single process.
   runner::Command program;
   std::string case_name;   // name of the test in that program
   std::string file;        // a pytest file
@@ -36,8 +36,8 @@ struct Payload {
   // task's output.
   std::vector<runner::Test> group;
   uint32_t slots = 1;  // maximum number of concurrent tests of the group
-  // The maximum number of times that the worker retries a failed test in `group`, or a failed tool
-  // command such as `go test`.
+  // The maximum number of retries that the worker makes itself, without the cluster. The limit
+  // applies to each failed test of the task, and to a failed tool command such as `go test`.
   uint32_t retries = 0;
   std::vector<runner::ResourceGroup> resources;  // CTest's RESOURCE_GROUPS
   bool separates_errors = false;                 // keep stderr separate from stdout
@@ -67,8 +67,8 @@ struct Shared {
   // If true, each pytest process imports all test files before it runs a test.
   bool pytest_whole = false;
   Duration pytest_time_limit;  // per test, even if a task has several
-  // The path of a temporary file on the client. A worker that can see it shares the client's
-  // filesystem and needs no upload.
+  // The path of a temporary file on the machine that submits the tests. If a worker finds this
+  // file, both share a filesystem, so the project's files need not be uploaded to that worker.
   std::string marker;
   std::string key;  // pre-shared key for KeyedStream connections
   bool drops_output_of_successes = false;
@@ -81,9 +81,10 @@ struct Shared {
 [[nodiscard]] Result<Shared> read_shared(std::string_view text);
 
 // Encodes the results of a task with several tests, for use as the task's output. Start times are
-// relative to the start of the task. If the encoding exceeds the size limit of a task result, it is
-// shortened: first messages and outputs are dropped, then passed tests. In that case, `*whole`
-// receives the complete encoding.
+// relative to the start of the task. If the encoding exceeds the size limit of a task result,
+// messages and outputs are shortened. If it is still too large, results are dropped, those of
+// passed tests first. Whenever anything is left out, `*whole` receives the complete results as JSON
+// lines.
 [[nodiscard]] std::string pack_records(std::vector<runner::Record> records,
                                        std::string* whole = nullptr);
 [[nodiscard]] bool is_partial(std::string_view packed);

@@ -118,7 +118,7 @@ bool is_chosen(const std::vector<std::string>& globs, const std::string& folder,
 // Returns the files that tests could read on this machine, including those that git ignores.
 Result<std::vector<std::string>> own_files(const fs::path& top, const ProjectParts& parts) {
   std::vector<std::string> files;
-  // recursive_directory_iterator would stop at a directory that is removed concurrently.
+  // Avoid recursive_directory_iterator, which stops if another program removes a directory.
   for (std::vector<fs::path> folders = {top}; !folders.empty();) {
     std::error_code error;
     fs::directory_iterator at(folders.back(), fs::directory_options::skip_permission_denied, error);
@@ -168,8 +168,9 @@ Status ask_about(const std::vector<std::string>& files) {
 
 // Decides which git-ignored `files` to send to workers, and adds them to `paths`. Tests may need
 // such a file, but it may also be secret or very large. A file is sent if quorate-test.json lists
-// it under "send", or if its path suggests that it belongs to the tests. If a remaining file is not
-// listed under "omit", the function returns an error that asks the user to decide.
+// it under "send", or if its path suggests that it belongs to the tests. Files listed under "omit"
+// and outputs of the setup command are skipped. Any other file causes an error that asks the user
+// to decide.
 Status add_ignored_files(const std::vector<std::string>& files, const std::string& top,
                          const ProjectParts& parts, std::set<std::string>& paths) {
   const IgnoredFiles& ignored = parts.ignored;
@@ -391,7 +392,7 @@ Result<boost::json::object> read_project_file(const fs::path& folder) {
   RETURN_IF_ERROR(text);
   const boost::json::object fields = runner::object_from(*text);
   if (fields.empty()) {
-    return wrong_project(folder, "it must be a JSON object with 'test', 'setup', 'send' or 'omit'");
+    return wrong_project(folder, "expected a JSON object with 'test', 'setup', 'send' or 'omit'");
   }
   for (const auto& [name, value] : fields) {
     const std::vector<std::string> texts = runner::texts_of(value);

@@ -21,7 +21,8 @@ class Marker {
   ~Marker();
   Marker(const Marker&) = delete;
   Marker& operator=(const Marker&) = delete;
-  // Empty if the directory is not writable. Workers then assume that they have the files.
+  // Returns the path of the marker file, or "" if the directory is not writable. Without a marker,
+  // workers assume that they can already see the project's files.
   [[nodiscard]] const std::string& path() const { return path_; }
 
  private:
@@ -44,8 +45,9 @@ struct ProjectParts {
   // Names of directories that the setup command creates on workers, such as "node_modules". Such a
   // directory is not sent unless git tracks files in it.
   std::vector<std::string> left_out;
-  // The directory in which the setup command runs. The names in `left_out` are assumed to be
-  // generated only directly inside it. A deeper directory of the same name may hold user files.
+  // The directory in which the setup command runs. Only its direct children with a name in
+  // `left_out` are assumed to be output of that command. A deeper directory with such a name may
+  // hold user files.
   std::string setup_folder;
   IgnoredFiles ignored;
   std::vector<std::string> test_files;  // always sent
@@ -55,10 +57,11 @@ struct ProjectParts {
 
 // Lists the files to send to workers: those below the current directory that git does not ignore
 // (all of them if there is no git repository), plus those that `parts` adds. Fails with
-// kInvalidArgument if files that are left out might cause a worker to miss tests.
+// kInvalidArgument if the tests may need a file that would not be sent.
 [[nodiscard]] Result<Bundle> list_project(const ProjectParts& parts);
 
-// Returns the bundle entry for one file. Link and digest are both empty if the file is gone.
+// Returns the bundle entry for one file. If the file no longer exists, the entry's fields `link`
+// and `digest` are both empty.
 [[nodiscard]] BundleFile describe(const std::string& path);
 
 }  // namespace quorate::tasks
@@ -71,12 +74,13 @@ struct Project {
   tasks::IgnoredFiles ignored = {};
 };
 
-// Searches the current directory and its parents, up to the top of the git repository.
+// Finds the project's root, setup command and quorate-test.json for the test tool `tool`. It
+// searches the current directory and its parents, up to the top of the git repository.
 [[nodiscard]] Result<Project> find_project(const std::string& tool);
 
-// Returns the arguments of `quorate test` that run all tests in the current directory, or nothing
-// if no project is found. Fails if several tools match, or if running the tool directly would skip
-// part of the project's test script.
+// Returns the arguments of `quorate test` that run all tests in the current directory, or an empty
+// list if no project is found. Fails if the project seems to use several test tools, such as pytest
+// and jest. Also fails if its `npm test` script does more than call jest or vitest.
 [[nodiscard]] Result<std::vector<std::string>> recognise_project();
 
 }  // namespace quorate::cli

@@ -40,8 +40,9 @@ class PytestController {
   // Adds the log that a worker process sends at the end of its session.
   void add_log(std::string_view log) { logs_.append(log).append("\n"); }
   // Returns the tests that did not fail, but whose pytest process ended without sending its session
-  // log. Their fixture teardown may have failed unnoticed, so they must run again. If the wait is
-  // interrupted, the list is empty and close() returns the exit code.
+  // log. Their fixture teardown may have failed unnoticed, so they must run again. This function
+  // waits for the controller's pytest process to list these tests. If the run is stopped during the
+  // wait, the result is empty, and close() returns the exit code.
   [[nodiscard]] std::vector<std::string> find_unconfirmed(const runner::Ledger& ledger);
   // Passes the results to pytest and waits until it has written its reports and run its final
   // checks. Returns an exit code if that was cut short, for example by a signal or the deadline.

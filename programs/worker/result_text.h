@@ -16,11 +16,12 @@ namespace quorate::tasks {
 
 inline constexpr size_t kPackedBytesMax = 64 * 1024;
 
-// Drops the middle of the text if it does not fit even after compression.
+// Encodes a text in at most kPackedBytesMax bytes. Drops the middle of the text if it does not fit
+// even after compression.
 [[nodiscard]] std::string pack(std::string_view text);
-// Returns nullopt if the complete text does not fit.
+// Like pack(), but returns nullopt instead of dropping a part of the text.
 [[nodiscard]] std::optional<std::string> pack_whole(std::string_view text);
-// Returns at most 16 MiB, even for malicious input.
+// Decodes the result of pack(). Returns at most 16 MiB, even for malicious input.
 [[nodiscard]] std::string unpack(std::string_view packed);
 
 inline constexpr size_t kMessageBytesMax = 4 * 1024;

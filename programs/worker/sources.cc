@@ -56,7 +56,7 @@ Result<runner::CtestOptions> ctest_options(const TestOptions& options) {
         ctest.arguments.push_back(options.words[++at]);
       }
     } else if (word.starts_with("-") || !ctest.folder.empty()) {
-      return Status(Code::kInvalidArgument, "ctest does not take the argument " + word);
+      return Status(Code::kInvalidArgument, "'quorate test ctest' does not accept " + word);
     } else {
       ctest.folder = word;
     }
@@ -106,7 +106,7 @@ Result<Found> find_suites(const runner::Adapter& adapter, const TestOptions& opt
                           uint32_t parts) {
   if (options.time_limit != Duration()) {
     return Status(Code::kInvalidArgument, "--timeout does not work with " + options.tool +
-                                              ": use its own time limit, or --deadline");
+                                              ": use that tool's timeout, or --deadline");
   }
   constexpr std::string_view kPoolsOfVitest[] = {"forks", "threads", "vmForks", "vmThreads"};
   if (options.tool == "vitest" && runner::is_among(options.pool, kPoolsOfVitest)) {
@@ -135,7 +135,7 @@ std::vector<std::string> pytest_program(const TestOptions& options) {
   if (!options.python.empty()) {
     return {options.python, "-m", "pytest"};
   }
-  // As with `uv run pytest`, the project's virtual environment does not have to be activated.
+  // In a uv project with no active virtual environment, use .venv's pytest, as `uv run` does.
   std::error_code error;
   const fs::path own = fs::current_path(error) / ".venv/bin/pytest";
   const bool is_of_uv = fs::exists("uv.lock", error) && fs::exists(own, error) &&
@@ -147,8 +147,8 @@ std::string file_of(std::string_view test) { return std::string(test.substr(0, t
 
 using Tests = std::vector<std::pair<std::string, const History*>>;
 
-// Splits the known tests of a file into parts that take at most `max`. The last part is defined as
-// all tests that are in no other part, so that it includes new tests.
+// Splits the known tests of a file into parts whose expected duration is at most `max`. The last
+// part is defined as all tests that are in no other part, so that it includes new tests.
 std::vector<FilePart> divide(const std::string& file, const Tests& tests, Duration max) {
   std::vector<FilePart> parts = {{file, {}, false, {}, 0, {}}};
   std::set<std::string> groups;
@@ -181,7 +181,8 @@ std::vector<FilePart> divide(const std::string& file, const Tests& tests, Durati
   return parts;
 }
 
-// Returns the parts for the tests in `only`. A name without "::" selects a whole file.
+// Groups the test names in `only` by file, and returns one FilePart per file. A name without "::"
+// selects a whole file.
 std::vector<FilePart> chosen_parts(const std::vector<std::string>& files,
                                    const std::vector<std::string>& only) {
   std::map<std::string, FilePart> parts;
@@ -225,9 +226,9 @@ Result<Found> find_tests(const TestOptions& options, const std::string& folder, 
 }
 
 bool has_chosen_groups(const TestOptions& options) {
-  // A failure of the command as a whole is recorded under the command's name, such as
-  // "go test ...". It does not say which packages or files are affected, so rerunning it means
-  // running all of them.
+  // A failure of the command as a whole is recorded under the command's name, such as "go test
+  // ...". That name does not say which packages or files failed. So if the name is among the
+  // selected tests, all packages or files must run.
   const auto is_command = [&options](const std::string& name) {
     return (name + " ").starts_with(options.tool + " ");
   };
@@ -255,9 +256,9 @@ void prepare(Found& found, const TestOptions& options, const runner::Store& stor
     for (size_t at = 0; at < found.tests.size(); ++at) {
       const std::string& name = found.tests[at].name;
       const auto inner = names.lower_bound(name + "::");
-      // Keep a test if it was selected by name, and a suite if one of its tests ("SUITE::TEST")
-      // was. For tools with an adapter, such as go, keep everything: the adapter has already
-      // applied the selection.
+      // Keep a test if it was selected by name. Keep a suite if it contains a selected test
+      // ("SUITE::TEST"). For a tool such as go, keep everything, because the code that drives the
+      // tool (its Adapter) has already applied the selection.
       wanted[at] = runner::find_adapter(options.tool) != nullptr || names.contains(name) ||
                    (!found.tests[at].command.adapter.empty() && inner != names.end() &&
                     inner->starts_with(name + "::"));

@@ -18,8 +18,9 @@ namespace quorate::cli {
 [[nodiscard]] Result<runner::Found> find_tests(const TestOptions& options,
                                                const std::string& folder, uint32_t parts);
 
-// For a tool with an adapter (such as go or jest), returns true if this rerun can be limited to
-// some groups of tests, such as packages or files. A group is the part of a name before "::".
+// Returns true if a rerun of selected tests (`options.only`) can be limited to the packages or
+// files that contain them. A test's name has its package or file before the "::". Used for tools
+// with an adapter, such as go or jest.
 [[nodiscard]] bool has_chosen_groups(const TestOptions& options);
 
 // Returns the name under which the store records the history of these tests.

@@ -45,8 +45,8 @@ class Display {
   void open();
   // Prints `text`, which must end with a newline, above the status area.
   void print(const std::string& text) { terminal_.draw(text, ""); }
-  // Prints `text`, and those of `tests` that failed or are flaky. If there is nothing to print, the
-  // status area is redrawn at most ten times per second.
+  // Prints `text` and the failed or flaky tests among `tests`, and redraws the status area. Calls
+  // that have nothing to print redraw the area at most ten times per second.
   void show(Instant now, const std::vector<runner::RecordId>& tests, std::string text = "");
   void close(Instant now);
 

@@ -66,8 +66,8 @@ Result<TestExit> show_results(const runner::Store& store, const std::vector<std:
       view = word;
     } else {
       return Status(Code::kInvalidArgument,
-                    "results takes the number of a run, --failed, --flaky, --slowest or --json, "
-                    "not " +
+                    "'quorate test results' accepts only a run number, --failed, --flaky, "
+                    "--slowest and --json; unknown argument: " +
                         word);
     }
   }
@@ -493,7 +493,7 @@ int run_tool(const TestOptions& options, Store& store) {
     std::cerr << "quorate: all tests run in a single pytest process, because " << plain->reason
               << "\n";
   }
-  // Run all tests, because a subset might hide a failure of the pytest session as a whole.
+  // Drop the test selection: a session-level pytest failure may show only when all tests run.
   TestOptions all = options;
   all.only.reset();
   all.earlier.clear();
@@ -553,8 +553,8 @@ int run_chosen(TestOptions options, Store& store) {
   if (code != 0 || adapter == nullptr || !adapter->hides_failures || !has_chosen_groups(options)) {
     return code;
   }
-  std::cerr << "quorate: these tests pass now. Running all tests, since " << options.tool
-            << " may also have had errors that belong to no test.\n";
+  std::cerr << "quorate: the selected tests pass now. Running all tests, since " << options.tool
+            << " may also have had errors outside of individual tests.\n";
   options.only.reset();
   options.last_failed = false;
   return run_tool(options, store);
@@ -626,9 +626,9 @@ int run_recognised(Store& store, Words flags) {
   }
   const Result<TestOptions> own = parse_test_options(found->front(), flags);
   if (own.ok() && !own->words.empty()) {
-    return fail(TestExit::kUsage,
-                "specify the test tool, as in 'quorate test TOOL', to pass it the argument " +
-                    own->words.front());
+    return fail(
+        TestExit::kUsage,
+        "name the test tool, as in 'quorate test TOOL', before the argument " + own->words.front());
   }
   std::cerr << "quorate: running 'quorate test";
   for (const std::string& word : *found) {

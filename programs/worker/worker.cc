@@ -95,8 +95,9 @@ constexpr Duration kSetupTimeout = Duration::seconds(3'600);
 // filesystem does not record them, every file counts as read. Nothing is cached if a file name
 // contains a control character, or if the command removed one of the client's files.
 //
-// An entry is renamed into place once it is complete and synced, and renamed away before it is
-// removed. Each run gets a copy, because tests may modify it. The eight newest entries are kept.
+// No run may see a partial entry. An entry is therefore built and synced under a temporary name,
+// and is renamed again before its deletion. Each run gets its own copy of the files, because tests
+// may modify them. The eight newest entries are kept.
 constexpr const char* kSetupScript = R"sh(set -euf
 cache=$1 top=$2 folder=$3 what=$4 locks=$5
 shift 5
@@ -219,7 +220,8 @@ struct WaitingJob {
 
 struct ActiveJob {
   std::unique_ptr<Job> job;
-  // The uploaded files. `files.words` is empty if the worker shares the client's filesystem.
+  // The files that the client has uploaded. `files.words` is the command prefix that enters their
+  // mount namespace. The prefix is empty if the worker shares the client's filesystem.
   Inputs::Found files;
   std::vector<runner::GroupAllocation> resources;
   Instant kill_at = Instant::never();
@@ -232,8 +234,8 @@ struct ActiveSetup {
   std::optional<runner::Report> report = {};  // set when the command has ended
 };
 
-// A process has two IDs: one in the Machine, which is unique across the worker, and one within its
-// Job. This struct identifies the job (`batch`) and holds the ID within that job (`number`).
+// Records which job a process belongs to. `batch` identifies the job. `number` is the ID that the
+// job uses for the process, which differs from the worker-wide ID that the Machine uses.
 struct ProcessOfJob {
   std::string batch;
   uint32_t number = 0;
@@ -251,7 +253,7 @@ struct PytestSlot {
   Instant idle_since;
 };
 
-// The state shared with OutputServer.
+// The task outputs, uploaded files and pytest sessions. Both Worker and OutputServer use them.
 struct Files {
   Outputs& outputs;
   Inputs& inputs;
@@ -357,8 +359,8 @@ class Worker {
     if (!shared.ok()) {
       refuse(leases, shared.status().message());
     } else if (shared->marker.empty() || fs::exists(shared->marker, error)) {
-      // No upload is needed if we can see the marker file that the client created, because we then
-      // share its filesystem. If the client created no marker, assume that the files are here.
+      // Start without an upload, because the worker shares the client's filesystem. Seeing the
+      // client's marker file proves that. If the client created no marker, we assume it.
       start_job(*shared, std::move(leases), {});
     } else {
       waiting_.push_back({*shared, std::move(leases)});
@@ -405,7 +407,7 @@ class Worker {
     end_setups();
   }
 
-  // Starts the run's setup command unless it has been started. Returns its report if it has failed.
+  // Starts the run's setup command on the first call. Returns a report only if the command failed.
   std::optional<runner::Report> set_up(const std::string& run, const tasks::Shared& shared,
                                        const Inputs::Found& files) {
     const auto [setup, is_new] =
@@ -429,7 +431,7 @@ class Worker {
     return std::nullopt;
   }
 
-  // Discards the setup commands that no task is waiting for, and kills them if they are running.
+  // Discards each setup command that no task is waiting for. Kills the command if it still runs.
   void end_setups() {
     std::erase_if(setups_, [this](const auto& each) {
       const auto& [run, setup] = each;
@@ -443,9 +445,9 @@ class Worker {
     });
   }
 
-  // Tells the cluster that this worker cannot run any task of this run, so that other workers get
-  // `attempts` and all later tasks. `defect` describes the error; its output is stored on this
-  // worker for the client to fetch.
+  // Withdraws this worker from a test run that it cannot execute. The cluster then gives `attempts`
+  // and the run's later tasks to other workers. `defect` describes the error. This worker stores
+  // `defect.output` for the client to fetch.
   void leave_run(const tasks::Shared& shared, const std::vector<std::string>& attempts,
                  const runner::Report& defect) {
     if (!attempts.empty()) {
@@ -512,9 +514,9 @@ class Worker {
     }
   }
 
-  // Wraps the command so that it runs in the mount namespace with the client's files. The working
-  // directory and the required files exist only in that namespace. Both fields are therefore
-  // cleared, so that the Machine does not look for them outside it.
+  // Wraps the command so that it runs in the mount namespace that contains the client's files.
+  // Clears `command.folder` and `command.required_files`, because the Machine would look for those
+  // paths outside the namespace, where they do not exist.
   static void enter_view(const std::vector<std::string>& enter, runner::Command& command) {
     std::vector<std::string> words = enter;
     words.push_back(std::exchange(command.folder, ""));
@@ -564,7 +566,7 @@ class Worker {
   }
 
   void take_event(Event event) {
-    // If the event ends a setup command, store its report. A later event must not overwrite it.
+    // Store the report of a setup command that has ended. Only the first such report counts.
     for (auto& [run, setup] : setups_) {
       const bool is_end = event.type == Event::Type::kResult || event.type == Event::Type::kEnded;
       if (setup.process == event.process && is_end && !setup.report) {
@@ -573,7 +575,7 @@ class Worker {
     }
     const auto found = processes_.find(event.process);
     const auto job = found == processes_.end() ? jobs_.end() : jobs_.find(found->second.batch);
-    // The event belongs to no job. It may come from a pytest process that is ending its session.
+    // An event without a job may come from a pytest process that is tearing down its session.
     if (job == jobs_.end()) {
       if (event.report.group.starts_with(kRunOfPytest)) {
         take_event_of_session(event.report.group.substr(kRunOfPytest.size()), event);

@@ -7,8 +7,8 @@ namespace quorate {
 namespace {
 
 bool covers(const Caller::Grant& grant, Caller::Place place) {
-  // Redis's databases 1 to 15 have their own keyspace ids, but inherit the permissions of their
-  // parent keyspace. The numbering is that of kv::parent_keyspace().
+  // A grant on a keyspace also covers its Redis databases 1 to 15, which have their own ids. Map
+  // such an id back to the keyspace, with the same formula as kv::parent_keyspace().
   constexpr uint8_t kKvService = 1;
   constexpr uint64_t kExtraDatabases = 15;
   constexpr uint64_t kFirstDatabase = limits::kKeyspacesMax - kExtraDatabases + 1;
@@ -19,8 +19,8 @@ bool covers(const Caller::Grant& grant, Caller::Place place) {
          (grant.every_scope || grant.scope == scope);
 }
 
-// Returns true if every name in [begin, end) has the prefix. The range must not extend beyond
-// `after`, the smallest string that is larger than all strings with the prefix.
+// Returns true if every name in [begin, end) starts with `prefix`. To decide that, it compares
+// `end` with the smallest string that is larger than all strings with the prefix.
 bool within(std::string_view begin, std::string_view end, std::string_view prefix) {
   if (prefix.empty()) {
     return true;

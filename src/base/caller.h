@@ -21,9 +21,9 @@ inline constexpr uint8_t kRead = 1;
 inline constexpr uint8_t kWrite = 2;
 inline constexpr uint8_t kAdmin = 4;
 inline constexpr uint8_t kAll = kRead | kWrite | kAdmin;
-// This bit is a category of requests, like @dangerous in Redis, rather than a right. It marks
-// requests that read or delete a whole range of keys at once. Such a request needs this bit in
-// addition to its normal rights. Every caller has the bit unless a grant denies it.
+// kDangerous is a category of requests, like @dangerous in Redis: those that read or delete a whole
+// range of keys at once. Unlike a right, a category need not be granted. A caller with the normal
+// rights for such a request may send it, unless one of the caller's grants denies the category.
 inline constexpr uint8_t kDangerous = 8;
 inline constexpr uint8_t kCategories = kDangerous;
 }  // namespace rights

@@ -94,7 +94,7 @@ class ShortWriter {
     varint(value.value());
   }
   [[nodiscard]] std::string_view view() const { return {bytes_, size_}; }
-  // Appends the collected bytes to `out`, and starts again.
+  // Appends the collected bytes to `out`, and empties the buffer.
   void move_to(std::string& out) {
     out.append(bytes_, size_);
     size_ = 0;

@@ -10,7 +10,8 @@ namespace quorate {
 // Returns the checksum of `bytes`. To extend a checksum, pass the previous result as `seed`.
 [[nodiscard]] uint32_t crc32c(std::string_view bytes, uint32_t seed = 0);
 
-// The portable, table-based implementation. It is public so that tests can compare the two.
+// The portable, table-based implementation. It is public so that tests can compare it with
+// crc32c().
 [[nodiscard]] uint32_t crc32c_by_table(std::string_view bytes, uint32_t seed = 0);
 
 }  // namespace quorate

@@ -124,8 +124,8 @@ bool Glob::matches(std::string_view text) const {
   return (states[end_ / 64] >> (end_ % 64) & 1) != 0;
 }
 
-// The fast path for patterns shorter than 64 bytes, which is nearly all of them. The set of states
-// fits into one register.
+// The fast path for the usual case of a pattern shorter than 64 bytes. The active states of the
+// matching automaton then fit into one 64-bit mask.
 bool Glob::matches_with_one_word(std::string_view text) const {
   const uint64_t stars = stars_[0];
   uint64_t states = 1;

@@ -14,8 +14,8 @@ inline constexpr size_t kKeyBytesMax = 4 * 1024;
 // The maximum size of a value, so that a single value cannot stall its Raft group. Applications
 // should store larger data elsewhere, and keep only a reference to it in Quorate.
 inline constexpr size_t kValueBytesMax = 8 * 1024 * 1024;
-// The maximum size of a request: twice the largest value, which leaves room for its key, headers
-// and encoding.
+// The maximum size of a request: twice the largest value, which leaves room for the key, headers
+// and encoding overhead.
 inline constexpr size_t kRequestBytesMax = 16 * 1024 * 1024;
 // The maximum number of operations in one batch request. A batch is applied without yielding, so a
 // larger one would delay other Raft groups by milliseconds.
@@ -45,9 +45,9 @@ inline constexpr size_t kInflightMessagesMax = 256;
 // The maximum total size of one group's uncommitted entries. Further proposals are refused.
 inline constexpr size_t kUncommittedBytesMax = 64 * 1024 * 1024;
 // The maximum size of a node's cache of applied log entries, for all groups together. The cache
-// serves slightly lagging followers; older entries are read from the log. It deliberately holds
-// only a few tenths of a second of writes, so that its memory is still in the CPU cache when it is
-// reused.
+// serves slightly lagging followers; older entries are read from the log. The limit is deliberately
+// small, a few tenths of a second of writes. Memory that is reused so soon is still in the CPU
+// cache.
 inline constexpr size_t kEntryCacheBytesMax = 16 * 1024 * 1024;
 // The maximum size of a network frame between nodes: the largest log entry, plus headers.
 inline constexpr size_t kFrameBytesMax = kEntryBytesMax + 64 * 1024;
@@ -78,8 +78,9 @@ inline constexpr size_t kReplicasMax = 9;
 // The maximum number of nodes in a cluster. Each has a replica of the meta group, whose leader must
 // send the log to all of them.
 inline constexpr size_t kNodesMax = 256;
-// The maximum number of server processes on one machine. Each process is a node. The first has a
-// node number below kProcessNumberStep, and each further one adds that step: 7, 1007, 2007.
+// The maximum number of server processes on one machine. Each process is a node. The first process
+// has a node number below kProcessNumberStep, and the numbers of the others increase by that step:
+// 7, 1007, 2007.
 inline constexpr uint32_t kProcessesMax = 64;
 inline constexpr uint32_t kProcessNumberStep = 1'000;
 // The maximum number of named objects, such as keyspaces, in a cluster. Every node keeps all of
@@ -98,8 +99,8 @@ inline constexpr size_t kObjectOptionsBytesMax = 64 * 1024;
 // The maximum number of partitions of a named object, such as a keyspace. Having more partitions
 // than Raft groups would not spread the load any further.
 inline constexpr size_t kPartitionsMax = 4'096;
-// The maximum number of Raft groups in a cluster. To allow so many, the state per group must stay
-// below a kilobyte.
+// The maximum number of Raft groups in a cluster. This many groups are only practical if the state
+// of each stays below a kilobyte.
 inline constexpr uint32_t kGroupsMax = 65'536;
 // The maximum number of sessions that one group keeps in order to detect retries. At the limit, the
 // session that has been idle longest is dropped.
@@ -111,8 +112,9 @@ inline constexpr size_t kSessionAnswerBytesMax = 64 * 1024;
 // that would expire first are dropped.
 inline constexpr size_t kSessionBytesMax = 64 * 1024 * 1024;
 // The minimum and maximum duration of a lease, such as a lock owner's. A shorter lease could expire
-// during a slow election, and a longer one would keep abandoned state for too long. The maximum is
-// also the TTL of the sessions by which groups detect a node's retries.
+// during a slow election, and a longer one would keep abandoned state for too long.
+// kSessionTtlMillisMax is also the TTL of a node's session, the state that a group keeps to
+// deduplicate that node's retries.
 inline constexpr int64_t kSessionTtlMillisMin = 1'000;
 inline constexpr int64_t kSessionTtlMillisMax = 24 * 3'600 * 1'000;
 // The maximum number of responses that one group stores by idempotency key, and how long it keeps
@@ -149,12 +151,12 @@ inline constexpr size_t kRedisReplyBytesMax = 15 * 1024 * 1024;
 // The maximum size of a MATCH or PSUBSCRIBE pattern. The time to match a name grows with the length
 // of the pattern.
 inline constexpr size_t kRedisPatternBytesMax = 4 * 1024;
-// The maximum work that a Redis read may do without yielding to the event loop. A step is about 100
-// ns, so this is 8 ms. A read that needs more is run again in the same way as a Lua script, which
-// can yield.
+// The maximum number of steps that a Redis read may take without yielding to the event loop. A step
+// takes about 100 ns, so the limit is about 8 ms. A read that needs more steps is restarted, and
+// then runs like a Lua script, which may yield.
 inline constexpr uint64_t kRedisReadStepsMax = 80'000;
-// The time limit of a command that the leader executes speculatively, such as a Lua script. Its
-// group serves no other request meanwhile.
+// The time limit of a command that the leader executes speculatively, such as a Lua script. While
+// such a command runs, the Raft group serves no other request.
 inline constexpr int64_t kSpeculationMillisMax = 5'000;
 // The maximum number of secondary indexes in a keyspace. Each write must update all of them.
 inline constexpr size_t kKvIndexesMax = 16;
@@ -169,8 +171,8 @@ inline constexpr size_t kScanBytesMax = 8 * 1024 * 1024;
 // The maximum size of one group's history of changes, from which a watch can resume. The history is
 // not replicated.
 inline constexpr size_t kKvHistoryBytesMax = 4 * 1024 * 1024;
-// The maximum number of watches on one node. Each costs a few comparisons whenever a group that it
-// watches has changed.
+// The maximum number of watches on one node. A change in a group costs a few comparisons for each
+// watch on that group.
 inline constexpr size_t kWatchesMax = 10'000;
 // The maximum memory that all lock watches on a node may use to track lock names. It is enough for
 // about a million short names. A watch that needs more is terminated; its client can then watch a
@@ -182,8 +184,8 @@ inline constexpr size_t kLockNameBytesMax = 1'024;
 // The maximum number of locks in one acquire request. While the request waits, all of them are
 // checked again whenever one is released.
 inline constexpr size_t kLockItemsMax = 64;
-// The maximum number of lock owners, and of held locks, in one group. Each replica keeps all of
-// them in memory.
+// The maximum number of lock owners and the maximum number of held locks in one group. Each replica
+// keeps all owners and locks in memory.
 inline constexpr size_t kLockOwnersMax = 1'000'000;
 inline constexpr size_t kLockHoldsMax = 1'000'000;
 // The maximum number of locks that one owner may hold. When the owner expires or closes, all of
@@ -196,8 +198,7 @@ inline constexpr size_t kLockWaitersMax = 4'096;
 // one message, which the leader processes without yielding.
 inline constexpr size_t kLockHeartbeatOwnersMax = 10'000;
 // The maximum number of lock owners and wait-for edges that one cross-group deadlock search visits.
-// A larger cycle is not detected. The abandoned search is counted, and the deadlocked requests wait
-// until they time out.
+// A larger deadlock is not detected, so its requests wait until they time out.
 inline constexpr size_t kLockGraphOwnersMax = 4'096;
 inline constexpr size_t kLockGraphEdgesMax = 65'536;
 // The maximum size of the deadlock report that is sent to the victim, whose request is refused.
@@ -256,10 +257,10 @@ inline constexpr size_t kRespCursorsMax = 4'096;
 // LIST, and stay in memory until the connection is closed.
 inline constexpr size_t kRespNameBytesMax = 256;
 
-// An HTTP response is only compressed if its size is between the first two limits. A smaller body
-// fits into one packet anyway. Compression blocks the event loop for a time that depends mostly on
-// the output size. So it is abandoned once the output exceeds kHttpCompressedBytesMax, which takes
-// a few milliseconds.
+// An HTTP response is compressed only if its size is between kHttpCompressBytesMin and
+// kHttpCompressBytesMax. A smaller body fits into one packet anyway. Compression blocks the event
+// loop for a time that depends mostly on the output size. To limit that time to a few milliseconds,
+// compression is abandoned once the output exceeds kHttpCompressedBytesMax.
 inline constexpr size_t kHttpCompressBytesMin = 1024;
 inline constexpr size_t kHttpCompressBytesMax = 1024 * 1024;
 inline constexpr size_t kHttpCompressedBytesMax = 128 * 1024;
@@ -270,11 +271,12 @@ inline constexpr size_t kJsonDepthMax = 32;
 // The maximum size of one file of the write-ahead log. Recovery holds a whole file in memory, and
 // offsets within it have 32 bits.
 inline constexpr uint64_t kWalSegmentBytesMax = 1024ull * 1024 * 1024;
-// The maximum size of one write to the write-ahead log. This reaches the disk's full throughput; a
-// larger write would only make its first entries wait longer.
+// The maximum size of one write to the write-ahead log. A write of this size already uses the
+// disk's full throughput; a larger write would only make its first entries wait longer.
 inline constexpr uint64_t kWalBatchBytesMax = 16 * 1024 * 1024;
-// To free old segments, the write-ahead log copies the records that are still needed to its end. It
-// copies about this many bytes per flush at most, so that no single flush takes long.
+// The approximate maximum number of bytes that one flush of the write-ahead log copies for
+// compaction, so that no flush takes long. Compaction frees an old segment by copying its live
+// records to the end of the log.
 inline constexpr uint64_t kWalUpkeepBytesMax = 256 * 1024;
 
 // The maximum size of a snapshot's header. The header holds the group's configuration.

@@ -44,7 +44,8 @@ class Gauge {
   int64_t value_ = 0;
 };
 
-// The meaning of a histogram's integers: nanoseconds are printed as seconds, others unchanged.
+// The unit of a histogram's values. kNanos values are nanoseconds, and are printed as seconds.
+// kPlain values are printed unchanged.
 enum class Unit : uint8_t { kNanos, kPlain };
 
 class Metrics {

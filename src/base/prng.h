@@ -52,8 +52,8 @@ class Prng {
   }
   // Returns true with probability parts / whole.
   constexpr bool bernoulli(uint64_t parts, uint64_t whole) { return below(whole) < parts; }
-  // Returns a new generator that is seeded from this one. If each consumer has its own generator,
-  // the number of values that one of them draws does not change the values of the others.
+  // Returns a new generator that is seeded from this one. Give each component its own generator, so
+  // that an extra draw in one component does not change the numbers that other components get.
   constexpr Prng fork() { return Prng(next()); }
 
  private:

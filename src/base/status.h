@@ -43,9 +43,9 @@ enum class Code : uint8_t {
   kQuotaExceeded = 17,
 };
 
-// A specific cause that programs must be able to distinguish within one Code. Programs must not
-// parse messages instead: the text may change, and is not stored for retries. These values are sent
-// over the network, so new ones must be added at the end.
+// The specific cause of an error, for programs that need more detail than the Code. Programs must
+// not parse the error message: its text may change, and the response to a retry may lack the
+// original text. These values are sent over the network, so new ones must be added at the end.
 enum class Reason : uint8_t {
   kNone = 0,
   kNoSuchKey = 1,

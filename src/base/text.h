@@ -64,8 +64,8 @@ template <std::integral Number>
 // silently keeps only one of them, so its result has fewer fields than this count. REQUIRES: the
 // text is valid JSON.
 [[nodiscard]] size_t count_json_fields(std::string_view text);
-// Returns the first field name that occurs twice in one object, with its quotes, for an error
-// message.
+// Returns the first field name that occurs twice in the same JSON object. The result includes the
+// quotes, so that it can go directly into an error message.
 [[nodiscard]] std::string repeated_json_name(std::string_view text);
 
 }  // namespace quorate

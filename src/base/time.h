@@ -2,7 +2,7 @@
 // Two kinds of time, with separate types so that they cannot be mixed.
 //   Instant  a point on this process's monotonic clock; drives timeouts and leases.
 //   Stamp    the replicated wall time that a leader writes into an entry; drives expiry.
-// Pure code receives both as arguments and never reads a clock.
+// Deterministic code receives both as arguments and never reads a clock.
 #pragma once
 
 #include <compare>

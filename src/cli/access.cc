@@ -48,9 +48,9 @@ Result<uint8_t> rights_of(std::string_view role) {
                 "'" + std::string(role) + "' is not a role; the roles are reader, writer, admin");
 }
 
-// Returns the service in `rest`, the "SERVICE:PREFIX" part of a grant, or an empty string if it
-// names none. An unknown service is an error. If a misspelt service were treated as part of the
-// prefix, the grant would cover the wrong names.
+// Returns the service that a grant names, or "" if it names none. `rest` is the part of the grant
+// after the role, such as "SERVICE:PREFIX". An unknown service is an error, because treating a
+// misspelt service as part of the prefix would grant access to the wrong names.
 Result<std::string> service_of(std::string_view role, std::string_view rest) {
   const size_t colon = rest.find(':');
   const std::string name(rest.substr(0, colon == std::string_view::npos ? 0 : colon));
@@ -251,7 +251,7 @@ Exit show_self(Session& session) {
 
 constexpr Flag kScopeFlag = {
     "--keyspace", "NAME",
-    "limit the grants to this keyspace ('*' for all); Redis clients start in it after AUTH"};
+    "limit the grants to this keyspace ('*' for all); Redis AUTH selects this keyspace"};
 constexpr Flag kDenyFlag = {"--deny", "CATEGORY,...",
                             "'dangerous' forbids FLUSHALL, KEYS and similar commands"};
 

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// The syntax of a grant, which the command line and the declaration file share.
+// Parses access grants, such as "writer:kv:app/". The command line and the server's declaration
+// file (server/declarations.cc) use the same syntax.
 #pragma once
 
 #include <string>

@@ -210,7 +210,8 @@ Exit status(Session& session) {
   return are_all_led(status) ? Exit::kDone : Exit::kUnavailable;
 }
 
-// Uses local time, so that users can compare it with a clock or with the console.
+// Formats a timestamp in local time, so that users can compare it with their clock or with the web
+// console.
 std::string time_of(uint64_t millis) {
   const auto seconds = static_cast<time_t>(millis / 1'000);
   tm parts{};
@@ -374,7 +375,7 @@ constexpr Flag kAddFlags[] = {
     {"--http", "HOST:PORT", "HTTP address of the new node"},
     {"--weight", "N", "the node's relative share of the replicas; 0 means none (default: 100)"}};
 constexpr Flag kRemoveFlags[] = {
-    {"--force", "", "remove it immediately; use this if the machine will not come back"}};
+    {"--force", "", "remove the node at once; for a machine that will not come back"}};
 
 const Command kCommands[] = {
     {"status", "", "Show nodes, leaders and replicas.",
@@ -389,7 +390,7 @@ const Command kCommands[] = {
     {"upgrade",
      "finalize",
      "Turn on the features of the release that all nodes run.",
-     "Until then, any node can go back to the previous release; afterwards none can. Fails if a\n"
+     "After this command, nodes can no longer go back to the previous release. Fails if a\n"
      "node runs an older release or does not respond. Example:\n"
      "  quorate cluster upgrade finalize",
      {},

@@ -3,8 +3,8 @@
 // the disk fails, the error names the path and the reason. A read error is never mistaken for the
 // end of the file.
 //
-// A path that cannot be read is kNotFound, and one that cannot be written is kInvalidArgument. If a
-// retry may help, as with a full disk, both are kUnavailable.
+// A failed read returns kNotFound, and a failed write returns kInvalidArgument. The exception is a
+// failure for which a retry may help, such as a full disk: it returns kUnavailable.
 #pragma once
 
 #include <cstdio>
@@ -23,8 +23,8 @@ using File = std::unique_ptr<std::FILE, CloseFile>;
 
 // Reads a whole file. The path "-" is standard input.
 [[nodiscard]] Result<std::string> read_file(const std::string& path);
-// Checks that a file which will be read later is readable. It does not open the file, because that
-// may be a pipe.
+// Checks that a file which will be read later is readable. It does not open the file, because the
+// file may be a pipe.
 [[nodiscard]] Status check_readable(const std::string& path);
 
 // Reads a file line by line, with one line in memory.

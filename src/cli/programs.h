@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Programs: the other programs of Quorate, which `quorate` starts for some of its commands. It
-// searches for them in its own directory first, and then on the PATH.
+// Some `quorate` commands are implemented by separate executables. `quorate` looks for them first
+// in the directory of its own executable, and then on the PATH.
 #pragma once
 
 #include <string>
@@ -20,7 +20,7 @@ struct OtherProgram {
 [[nodiscard]] std::string path_beside(const OtherProgram& program);
 // Returns the argument vector for exec and posix_spawn. It is valid as long as `words` is.
 [[nodiscard]] std::vector<char*> pointers_to(std::vector<std::string>& words);
-// Replaces this process by the program. If that is not installed, prints an error and returns.
+// Runs `program` with exec. If the program is not installed, prints an error and returns.
 [[nodiscard]] Exit hand_over_to(const OtherProgram& program, std::vector<std::string> words,
                                 Io& io);
 

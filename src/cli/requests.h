@@ -47,7 +47,8 @@ Target& pass_read_flags(const Session& session, Target& target);
                                                  std::string_view name);
 [[nodiscard]] const boost::json::object& get_object(const boost::json::object& object,
                                                     std::string_view name);
-// Parses a text or a response. The result is empty if that is not a JSON object.
+// These parse `text`, or the body of a response, as a JSON object. They return an empty object if
+// the input is anything else.
 [[nodiscard]] boost::json::object parse_object(std::string_view text);
 [[nodiscard]] boost::json::object object_of(const Result<client::Answer>& answer);
 // Sends a write with a JSON body.
@@ -61,8 +62,8 @@ Target& pass_read_flags(const Session& session, Target& target);
 // Formats a duration with up to two units, such as "5 s" or "2 h 10 min". A duration below ten
 // seconds that is not a whole number of seconds is shown as "4200 ms".
 [[nodiscard]] std::string shown_span(uint64_t millis);
-// Reads a command's value from the positional argument with the index `word`, or from --file. It
-// reads standard input if that argument or file is "-", or if neither is given.
+// Reads a command's value from the positional argument with the index `word`, or from --file. In
+// both places, "-" means standard input. Standard input is also the default.
 [[nodiscard]] Result<std::string> read_value(Session& session, size_t word);
 
 // Prints a response or its error, and returns the exit code. With --json it prints the body

@@ -112,7 +112,7 @@ std::string overview(std::string_view group, std::string_view intro,
          "\n'quorate help " + std::string(group) + " COMMAND' explains a command.\n";
 }
 
-// Returns the full name of a command, such as "kv put", or "top" if `group` is empty.
+// Returns a command's name, preceded by its command group if it has one, such as "kv put".
 std::string path_of(std::string_view group, const Command& command) {
   return group.empty() ? std::string(command.name)
                        : std::string(group) + " " + std::string(command.name);
@@ -257,7 +257,7 @@ std::string_view hint_for(const Status& status) {
        "\nThis port does not use TLS: leave out --tls and --tls-authority, and unset "
        "QUORATE_TLS_AUTHORITY."},
       {"may not call open on '",
-       "\nYour grants must also cover the owner's name: choose one with --owner NAME."}};
+       "\nYou also need access to the lock owner's name: choose one with --owner NAME."}};
   for (const auto& [part, hint] : kHints) {
     if (status.message().find(part) != std::string::npos) {
       return hint;

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Session: the context of one command-line command. It has the parsed arguments and a client for
-// the cluster, and prints results as text or as JSON.
+// Session: the context in which one CLI command runs. It holds the parsed arguments and a client
+// for the cluster, and prints results as text or as JSON.
 #pragma once
 
 #include <boost/json/value.hpp>

@@ -125,8 +125,8 @@ void describe(VerbCommand& command) {
   }
 }
 
-// Returns true if a field is a list of structs. That cannot be written on a command line, so no
-// command is generated for the verb.
+// Returns true if any of a request's fields is a list of structs. Such a list cannot be written on
+// a command line, so no subcommand is generated for the request.
 bool takes_structs(const std::vector<FieldInfo>& fields) {
   return std::any_of(fields.begin(), fields.end(), [](const FieldInfo& field) {
     return !field.items.empty() && !field.items.front().name.empty();
@@ -229,7 +229,7 @@ std::string fill(std::string_view form, const json::object& answer) {
 // Formats the fields of the answer as a table, in which "lease_left_ms": 4200 becomes "lease left
 // 4200 ms". Absolute timestamps are omitted, because the answer also gives them as relative times.
 std::string list_fields(const json::object& answer) {
-  // Values above this limit are taken to be Unix timestamps (after 2001) instead of durations.
+  // A number of milliseconds above this limit (31 years) is a Unix timestamp, not a duration.
   constexpr uint64_t kLongestSpan = 1'000'000'000'000;
   std::vector<std::vector<std::string>> rows;
   for (const auto& field : answer) {
@@ -249,8 +249,8 @@ std::string list_fields(const json::object& answer) {
   return table(rows);
 }
 
-// Prints the items that the request could not process, which the answer lists in the field named by
-// Verb::undone. Returns true if there are any; the command then fails.
+// Prints the items that the request could not process. `verb.undone` names the response field that
+// lists them. Returns true if there are such items, in which case the command fails.
 bool tell_undone(const verb::Verb& verb, const json::object& answer, Session& session) {
   const json::array& undone = get_list(answer, verb.undone);
   for (const json::value& each : undone) {

@@ -19,16 +19,16 @@
 namespace quorate::cli {
 
 // Returns the hand-written commands in `exceptions`, followed by generated commands for the
-// service's other verbs. They refer to memory that is never freed, so call this once for each
-// service.
+// service's other verbs. Call this only once per service, because it allocates memory that is never
+// freed.
 [[nodiscard]] std::vector<Command> verb_commands(const verb::ServiceInfo& service,
                                                  std::span<const Command> exceptions);
 [[nodiscard]] Exit run_verb(const VerbCommand& command, Session& session);
 
 // Returns the name of the flag for a field, such as "--keep-ttl" for keep_ttl.
 [[nodiscard]] std::string flag_of(const verb::FieldInfo& field);
-// Returns the flag for a field, with its help. The Flag only has views, so its strings are stored
-// in `texts`, which must outlive it.
+// Returns the command-line flag for a field, including the help text. The result points to strings
+// that are added to `texts`, so `texts` must outlive the result.
 [[nodiscard]] Flag flag_for(const verb::FieldInfo& field, std::deque<std::string>& texts);
 // Formats a response for people, with the verb's template (Verb::said). Without a template, it
 // lists the fields.

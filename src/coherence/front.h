@@ -24,11 +24,13 @@ struct Read {
 class Front {
  public:
   virtual ~Front() = default;
-  // Serves the read from the cache if the cached response is certainly current, otherwise from the
-  // group's leader. `done` may run before this returns, and must not call the functions below.
+  // Serves the read from the cache if the cached response is known to be current, otherwise from
+  // the group's leader. `done` may run before read() returns, and must not call the other methods
+  // of Front.
   virtual void read(const Read& read, state::Done done) = 0;
   // Returns true and sets `answer` if an up-to-date response is cached; otherwise the caller must
-  // use read(). If the node was given an Exclusion (a lock), any thread may call this.
+  // use read(). Any thread may call hit() if the cache is protected by a lock (see Exclusion), as
+  // in an embedded node.
   [[nodiscard]] virtual bool hit(const Read& read, std::string& answer) = 0;
   // Asks the group's leader to change a value that lives only in its memory, not in the Raft log.
   // The request body is a HomeRequest, and the response a HomeAnswer. To read such a value, call

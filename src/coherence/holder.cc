@@ -16,7 +16,7 @@ constexpr uint32_t kRenewalsUnused = 200;
 // The statistics count each exchange as two messages: a request and its response.
 constexpr uint64_t kMessagesEach = 2;
 
-// A node uses only 90 % of its cache lease to allow for clock drift, as with Raft leader leases.
+// Shortens a cache lease by 10 % to allow for clock drift, as is done for Raft leader leases.
 Duration with_margin(Duration lease) {
   return MUTANT(cache_leases_ignore_drift) ? lease * 13 / 10 : lease * 9 / 10;
 }
@@ -46,9 +46,9 @@ const Line* Holder::find(const Asked& asked, Instant now) {
 }
 
 bool Holder::is_leased(const Scope& scope, Instant now) const {
-  // A cached response may be served only if this node's cache lease has not expired, and still has
-  // the session number that it had when the response was cached. The numbers in brackets refer to
-  // the rules in docs/internals/cache.md.
+  // A cached response may be served only while this node's cache lease is valid. The lease's
+  // session number must also be the same as when the response was cached. Markers such as [9] in
+  // this file refer to the rules in docs/internals/cache.md.
   const Lease& lease = leases_[scope.lease];
   const bool is_of_session =
       lease.session == scope.session || MUTANT(cache_lines_outlive_sessions);         // [9]
@@ -110,8 +110,8 @@ Holder::Filled Holder::filled(RequestId id, NodeId home, const Fill& fill, std::
     const uint32_t lease = lease_of(home);
     const bool is_of_session =
         leases_[lease].session == fill.session || MUTANT(cache_fills_outlive_sessions);
-    // Do not cache the response if its key was invalidated during the request, or if the lease
-    // session has changed since the leader sent it. In both cases it may be stale.
+    // Do not cache a response that may be stale. That is the case if its key was invalidated during
+    // the request, or if the leader responded under another session of this node's cache lease.
     if ((!request.is_void || MUTANT(cache_late_fills_are_kept)) &&  // [7]
         is_of_session) {                                            // [8]
       keep(request, scope_of(lease, request.group), fill.left, answer);
@@ -199,8 +199,8 @@ void Holder::lend(Lease& lease, const Grant& grant) {
   }
   lease.sent = grant.sent;
   lease.session = grant.session;
-  // The lease counts from when the renewal was sent, so it expires on this node before the leader
-  // considers it expired (rule 2 in docs/internals/cache.md).
+  // Measure the lease from the time at which this node sent its renewal request. The lease then
+  // expires here before it expires on the leader (rule 2 in docs/internals/cache.md).
   lease.end = grant.sent + with_margin(grant.lease);
 }
 

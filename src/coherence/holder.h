@@ -5,7 +5,7 @@
 //   find()            returns a hit, or null
 //   miss()            registers a reader, and says whether a new request must go to the home
 //   filled()          takes the response, and says which readers it serves and which must retry
-//   granted()         takes a lease; a new session invalidates all lines of that home
+//   granted()         records a lease that a home has granted to this node
 //   invalidate()      drops lines; the caller then acknowledges the invalidation
 //
 // A line may be served only while this node has a valid lease from the line's home. Each lease
@@ -57,7 +57,8 @@ class Holder {
     std::vector<ReaderId> again;  // readers that must retry; the response may be too old for them
   };
 
-  // `self` is this node's id. Requests to itself are not counted as messages in the statistics.
+  // `self` is this node's id. Requests for which this node is the leader are not counted as
+  // messages in the statistics.
   explicit Holder(NodeId self = {}) : self_(self) {}
 
   // Returns the cache entry, or null on a miss. The pointer is valid until the next call. REQUIRES:
@@ -68,7 +69,8 @@ class Holder {
   // Handles the response from the group leader `home`, and caches it if `fill` allows that.
   [[nodiscard]] Filled filled(RequestId request, NodeId home, const Fill& fill,
                               std::string_view answer, Instant now);
-  // Reports that the request failed. The readers in `served` get the error, and the others retry.
+  // Reports that the request failed. In the result, `served` lists the readers that get the error,
+  // and `again` lists those that must retry.
   [[nodiscard]] Filled failed(RequestId request);
 
   // Handles a cache lease that the leader `home` has granted. The lease is ignored unless this

@@ -214,8 +214,9 @@ void Home::settled(Group& group, Write& write, size_t place) {
   write.owed &= ~bit_of(place);
   if (write.touched.everything) {
     // The node has dropped all cached responses of the group, so no other pending write needs to
-    // wait for it either. Such a wait might never end: the node is removed from `anybody` here, and
-    // may_renew() resends lost invalidations only to the nodes in that set.
+    // wait for it either. Those writes could otherwise wait forever: may_renew() resends lost
+    // invalidations only to the nodes in `anybody`, and the next line removes the node from that
+    // set.
     group.anybody &= ~bit_of(place);
     for (Write& other : group.writes) {
       other.owed &= ~bit_of(place);

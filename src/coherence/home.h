@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Home: the side of the cache protocol that runs on a group's leader. It records which nodes (the
-// "holders") have cached which lines. There is one Home per node, for all groups that the node
-// leads. Its records are only in memory, and are lost with the process.
+// "holders") have cached which responses (the "lines"). There is one Home per node, for all groups
+// that the node leads. The records are only in memory, and are lost with the process.
 //
 // A write is proposed only when no node can serve the old value any more:
 //
@@ -91,10 +91,10 @@ class Home {
   }
 
   // ---- reads ----------------------------------------------------------------------------------
-  // Records that the node `reader` is about to cache the response `line`, which was read from
-  // committed state. Returns the number of the reader's lease session, or nothing if the response
-  // must not be cached. REQUIRES: watches(group), and this node is certain that it is still the
-  // leader.
+  // Records that the node `reader` is about to cache the response with the id `line`. Returns the
+  // number of the reader's lease session, or nothing if the response must not be cached.
+  // REQUIRES: watches(group) is true, the response was read from committed state, and this node is
+  // certain that it is still the leader.
   [[nodiscard]] std::optional<uint64_t> keep(GroupId group, LineId line, NodeId reader,
                                              Instant now);
 
@@ -125,7 +125,8 @@ class Home {
   struct Peer {
     NodeId node;
     uint64_t session = 0;
-    // When the peer's cache lease expires, by this node's clock. The peer stops using it earlier.
+    // When the peer's cache lease expires, by this node's clock. The peer itself considers the
+    // lease expired before this time.
     Instant lease_end;
     bool is_in_use = false;  // the peer got a line or a lease in this session
   };
@@ -168,8 +169,9 @@ class Home {
   const Options options_;
   uint64_t next_number_;
   std::vector<Peer> peers_;
-  // Indexed by group id. An element is null unless this node leads the group, or has led it and
-  // still waits for other nodes to drop their cached responses of the group.
+  // The records of the groups that this node leads, indexed by group id; other elements are null.
+  // After a loss of leadership, a record stays until the other nodes have dropped their cached
+  // responses of that group.
   std::vector<std::unique_ptr<Group>> groups_;
   std::vector<GroupId> held_;  // groups whose responses some node may have cached
   std::vector<Sending> sendings_;

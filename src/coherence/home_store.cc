@@ -232,9 +232,8 @@ HomeStore::Readiness HomeStore::check(GroupId group, const HomeRequest& request,
     return Readiness::kRefused;
   }
   const bool is_claimed = item != nullptr && item->is_claimed(now);
-  // A client that fetches a missing value itself (kLoad) may hold its lock on the key (its claim)
-  // for a long time. Other requests therefore do not wait for such a lock, and a write to the key
-  // cancels it.
+  // A client that fetches a missing value itself (kLoad) locks (claims) the key, possibly for a
+  // long time. So other requests do not wait for that lock, and a write to the key breaks the lock.
   const bool is_loading = is_claimed && item->state == Known::kAbsent;
   const auto busy = request.waits ? Readiness::kBusy : Readiness::kRefused;
   switch (request.verb) {
@@ -285,8 +284,8 @@ HomeStore::Readiness HomeStore::check(GroupId group, const HomeRequest& request,
   return is_full ? Readiness::kBusy : Readiness::kReady;
 }
 
-// This function avoids the code kUnavailable, which would make the forwarding node retry the
-// request.
+// Returns the error with which the request must be rejected, or success. The error is never
+// kUnavailable, because that code would make the forwarding node retry the request.
 Status HomeStore::refusal(GroupId group, const HomeRequest& request, Place place, Stamp now) const {
   const Place wanted{request.epoch,
                      request.verb == Step::kDrain ? Place::Stage::kClosing : Place::Stage::kOpen};
@@ -389,9 +388,9 @@ bool HomeStore::may_be_duplicate(GroupId id, const HomeRequest& request, Stamp n
   if (write.age == Duration() || !serves(id) || finished(id, request, now) != nullptr) {
     return false;
   }
-  // A compare-and-swap is safe to retry if the key still has the expected version (`number`).
-  // Versions never repeat, so the first attempt cannot have been applied. For a request that must
-  // wait (kBusy), the decision is postponed, because the first attempt may finish during the wait.
+  // If a compare-and-swap still finds its expected version (`number`), its first attempt was not
+  // applied, because versions never repeat. A retry that must wait (kBusy) is not rejected yet,
+  // because its first attempt may finish during the wait.
   if ((request.condition == HomeRequest::Condition::kNumber &&
        holds(request, find(id, request), now)) ||
       check(id, request, now) == Readiness::kBusy) {
@@ -401,10 +400,10 @@ bool HomeStore::may_be_duplicate(GroupId id, const HomeRequest& request, Stamp n
   return group.finished.contains(write) || now - write.age <= group.remembers_after;
 }
 
-// Stores the result of a write that has an idempotency key, so that retries can be deduplicated.
-// Requests that only lock the key are not recorded, except for kSeize. After kSeize, the sender
-// writes directly to the backing store, and this node may never learn the outcome. So that write is
-// recorded as "in doubt".
+// Records the result of a write that has an idempotency key, so that retries can be deduplicated. A
+// kSeize request locks the key so that its sender can write directly to the backing store. This
+// node may never learn the outcome of that write, so it is recorded as "in doubt". Other requests
+// that only lock the key are not recorded.
 void HomeStore::remember(GroupId id, const HomeRequest& request, const HomeAnswer& answer,
                          Stamp now) {
   const bool is_in_doubt = request.verb == Step::kSeize;

@@ -168,16 +168,18 @@ class HomeStore {
   // The views in the result are valid until the next change. REQUIRES: serves(group).
   [[nodiscard]] HomeAnswer get(GroupId group, const HomeRequest& request, Stamp now);
   enum class Readiness : uint8_t { kReady, kRefused, kBusy, kUnsavable };
-  // Checks whether a write may be applied now. Returns kBusy if the write must wait until another
-  // client unlocks the key, or until dirty values have been saved. Returns kUnsavable if the
-  // backing store currently rejects values.
+  // Returns kReady if a write may be applied now. kRefused means that the write must not be
+  // applied, for example because it repeats a completed write. kBusy means that it must wait for
+  // the key to be unlocked or for dirty values to be saved. kUnsavable means that the backing store
+  // currently rejects values.
   [[nodiscard]] Readiness check(GroupId group, const HomeRequest& request, Stamp now) const;
   // Applies the request if check() returns kReady. Otherwise returns the key's current state.
   [[nodiscard]] HomeAnswer apply(GroupId group, const HomeRequest& request, Stamp now);
-  // Returns an error if the request must be rejected. There are four reasons: its sender used
-  // region settings that differ from the current ones (`place`); its idempotency key belongs to a
-  // different call; it is a retry and the outcome of the first attempt is unknown; or the backing
-  // store currently rejects values.
+  // Returns an error in each of these cases:
+  // - The sender used region settings that differ from the current ones (`place`).
+  // - The request's idempotency key was already used for a different call.
+  // - The request is a retry, and the outcome of the first attempt is unknown.
+  // - The backing store currently rejects values.
   [[nodiscard]] Status refusal(GroupId group, const HomeRequest& request, Place place,
                                Stamp now) const;
   // Records, for the statistics, that another node may cache the value from now on.

@@ -13,12 +13,12 @@
 
 namespace quorate::coherence {
 
-// Identifies a cache line. The id is a hash of the key (or other name) whose data the response
-// contains. A hash collision between two keys is harmless: it only causes extra invalidations.
+// Identifies a cache line (a cached query response). The id is a hash of the key or other name that
+// the query reads. A hash collision is harmless: it only causes extra invalidations.
 using LineId = Strong<struct LineTag, uint64_t>;
 
-// Clients could choose keys whose LineIds fall into one bucket (hash flooding), so hash maps hash
-// the ids again with a secret.
+// The hash function for maps that are keyed by LineId. It uses a secret, so that clients cannot
+// choose keys that all fall into one bucket (hash flooding).
 struct LineHash {
   size_t operator()(LineId line) const noexcept { return hash(line.value()); }
   KeyedHash hash;
@@ -50,7 +50,7 @@ class Exclusion {
   virtual void end() = 0;
 };
 
-// A scoped guard for an Exclusion. Does nothing if `exclusion` is null.
+// A scoped guard that holds the cache's lock (an Exclusion). Does nothing if `exclusion` is null.
 class Exclusive {
  public:
   explicit Exclusive(Exclusion* exclusion) : exclusion_(exclusion) {

@@ -30,8 +30,9 @@ struct Renew {
   bool operator==(const Renew&) const = default;
 };
 
-// A lease, during which the receiver may serve reads from its cache. It lasts for `lease` from the
-// time `sent`. Responses that were cached under another `session` number are invalid.
+// A lease, during which the receiver may serve reads from its cache. It expires at `sent` +
+// `lease`, where `sent` is copied from the receiver's Renew. Responses that were cached under
+// another `session` number are invalid.
 struct Grant {
   Instant sent;
   uint64_t session = 0;
@@ -71,7 +72,7 @@ struct Fill {
 };
 
 void encode(const Fill& fill, std::string& out);
-// Removes the Fill from the front of `bytes`, leaving the response itself.
+// Decodes the Fill header at the front of `bytes`, and advances `bytes` to the response after it.
 [[nodiscard]] Result<Fill> take_fill(std::string_view& bytes);
 
 }  // namespace quorate::coherence

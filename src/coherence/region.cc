@@ -15,7 +15,8 @@ constexpr size_t kSmallShare = 10;
 
 void Region::set_options(const RegionOptions& options) {
   options_ = options;
-  // LRU uses only the main queue. After a switch to LRU, move all cache entries there.
+  // S3-FIFO eviction uses two queues, small_ and main_, but LRU uses only main_. After a switch to
+  // LRU, move all cache entries to main_.
   while (options_.eviction == Eviction::kLru && small_.count() != 0) {
     promote(*small_.oldest());
   }

@@ -2,11 +2,12 @@
 // Region: limits the memory that a node uses to cache one keyspace, and decides which cache entries
 // (lines) to evict first.
 //
-//   LRU       the line that nobody has read for the longest time
+//   LRU       evicts the line that nobody has read for the longest time
 //   S3-FIFO   most lines are read only once. New lines enter a small queue, a tenth of the
 //             capacity; those that are read again there move to the main queue. The ids of lines
 //             recently evicted from the small queue are remembered (the ghost queue), and such
-//             lines go straight to the main queue when they return. A hit moves nothing.
+//             lines go straight to the main queue when they return. A cache hit does not
+//             reorder the queues.
 //
 //             new --> [ small queue ] --read again--> [ main queue ] --not read--> out
 //                           |                            ^      |
@@ -29,9 +30,9 @@
 
 namespace quorate::coherence {
 
-// Ties a cache entry (line) to the lease under which it was cached. It holds an index into
-// Holder::scopes_, and the generation number that this scope had at the time. Once the scope's
-// number changes, the entry is invalid.
+// Identifies the lease ("scope") under which a cache entry was cached. `at` is the lease's index in
+// Holder::scopes_, and `number` is the lease's generation at the time of caching. The entry becomes
+// invalid when the generation changes.
 struct ScopeRef {
   uint32_t at = 0;
   uint64_t number = 0;
@@ -114,8 +115,8 @@ class Region {
   void remember(LineId id);
 
   struct InScope {
-    // The newest generation (ScopeRef::number) seen so far. `lines` counts only the cache entries
-    // of this generation, because older ones are invalid.
+    // `number` is the newest generation of this lease (ScopeRef::number) seen so far. `lines`
+    // counts the cache entries of that generation. Entries of older generations are invalid.
     uint64_t number = 0;
     uint64_t lines = 0;
   };

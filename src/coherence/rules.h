@@ -20,8 +20,8 @@
 namespace quorate::coherence {
 
 struct Rule {
-  // Adds to `touched` the ids of all cached responses that the command could make stale. The result
-  // must hold for any state of the state machine. A command that cannot be decoded adds no ids.
+  // Adds to `touched` the ids of all cached responses that the command could make stale, whatever
+  // the state to which the command is applied. A command that cannot be decoded adds no ids.
   void (*add_touched)(std::string_view command, TouchedLines& touched) = nullptr;
   // Returns nothing if the response to the query must not be cached.
   std::optional<Keepable> (*keepable)(const state::Hosted& machine, std::string_view query,

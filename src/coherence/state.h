@@ -11,10 +11,14 @@
 // stale. The group therefore rejects a request that is based on other settings than the recorded
 // ones (state/routing.h).
 //
-//   in the log --> open --> closing --> closed: in the log again
+// The stages of a region (Place::Stage), and where its values are:
 //
-//   command = 0, lease in microseconds varint            only a longer one changes anything
-//           | 1, region varint, epoch varint, stage u8   only a later one changes anything
+//   initially (log) --> open (memory) --> closing (dirty values are saved) --> closed (log)
+//
+// The encodings of commands and of the snapshot ("image"):
+//
+//   command = 0, lease in microseconds varint            ignored unless the lease is longer
+//           | 1, region varint, epoch varint, stage u8   ignored unless (epoch, stage) is newer
 //   image   = lease u64, then for each region: region u32, epoch u64, stage u8
 #pragma once
 
@@ -74,8 +78,8 @@ class State {
   [[nodiscard]] Duration lease() const { return lease_; }
 
   [[nodiscard]] Place place_of(uint32_t region) const;
-  // Returns the id of the region's current settings, or zero if the region stores its values in the
-  // log.
+  // If the region's values are in the leader's memory, returns the id of its current settings.
+  // Returns zero if the values are in the Raft log.
   [[nodiscard]] uint64_t epoch_of(uint64_t region) const;
 
   [[nodiscard]] Answer apply(const Command& command, const state::ApplyContext&);

@@ -22,7 +22,8 @@ struct RegionOptions {
 struct RegionStats {
   uint64_t entries = 0;
   // The number of entries in each MESI state; the remaining entries are invalid. Modified and
-  // exclusive entries exist only on a group's leader, for regions whose values are not in the log.
+  // exclusive entries exist only on a group's leader, and only for caches whose values are not
+  // written to the Raft log.
   uint64_t modified = 0;   // not yet saved to the backing store
   uint64_t exclusive = 0;  // saved, and cached by no other node
   uint64_t shared = 0;     // valid, and possibly cached by other nodes too

@@ -12,8 +12,8 @@ class Clock {
   // Returns the monotonic time. It never goes back, but may stand still while the process is
   // paused.
   [[nodiscard]] virtual Instant now() const = 0;
-  // Returns the wall time, which may jump in either direction. Log entries are not timestamped with
-  // it directly, but through env/steady_clock.h, which smooths the jumps.
+  // Returns the wall time, which may jump in either direction. The timestamps of log entries come
+  // from env/steady_clock.h, which reads this time and smooths the jumps.
   [[nodiscard]] virtual Stamp wall() const = 0;
 };
 

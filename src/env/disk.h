@@ -36,7 +36,8 @@ class File {
   virtual ~File() = default;
 
   [[nodiscard]] virtual Result<uint64_t> size() = 0;
-  // Reads from `offset` until `out` is full or the file ends, and returns the bytes read. Blocks.
+  // Reads from `offset` until `out` is full or the file ends. Returns the number of bytes read.
+  // This call blocks.
   [[nodiscard]] virtual Result<size_t> read(uint64_t offset, std::span<char> out) = 0;
   // Writes the pieces one after the other from `offset`, then syncs if asked. The bytes must stay
   // as they are until `done` has run.
@@ -51,11 +52,11 @@ class File {
     static const std::string zeros(kZeroBytesMax, '\0');
     write(offset, {std::string_view(zeros).substr(0, bytes)}, sync, std::move(done));
   }
-  // Writes whole blocks in the background. Such writes run one at a time, outside the event loop,
-  // and bypass the page cache if possible, so that they delay neither the loop nor the syncs of
-  // other files. They are not ordered with other writes. If a sync is requested, it also covers all
-  // earlier writes to the file. `offset` and the size must be multiples of kBlockBytes; the size
-  // may be 0.
+  // Writes whole blocks in the background. Background writes run one at a time, outside the event
+  // loop, and bypass the page cache if possible. So they delay neither the loop nor the syncs of
+  // other files. They are not ordered with calls of write(). A requested sync applies to the whole
+  // file, including data written earlier. `offset` and the size of `bytes` must be multiples of
+  // kBlockBytes. `bytes` may be empty.
   virtual void write_aside(uint64_t offset, std::string bytes, Sync sync, WriteDone done) {
     auto kept = std::make_unique<const std::string>(std::move(bytes));
     const std::string_view view = *kept;

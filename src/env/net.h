@@ -33,8 +33,8 @@ class Net {
   // in the background.
   virtual void set_peer(NodeId peer, const std::string& address) = 0;
   virtual void remove_peer(NodeId peer) = 0;
-  // Returns false if the frame was dropped at once: there is no such peer or no link, or its queue
-  // is full.
+  // Returns false if the frame was dropped at once because the peer is unknown, is disconnected, or
+  // has a full send queue.
   virtual bool send(NodeId peer, std::string frame) = 0;
   // Like send(), but the frame overtakes those that are still queued, if the transport supports
   // that.

@@ -48,8 +48,8 @@ class SteadyClock final : public Clock {
   // Makes the clock gradually approach the system time plus `correction`. This is used when the
   // system clock is known to be wrong.
   void follow(Duration correction) { correction_ = correction; }
-  // Moves the clock at once, in either direction. This is only allowed before anything depends on
-  // its time, because it breaks the guarantees of wall().
+  // Makes wall() jump by `by`, forwards or backwards. Call this only before any code relies on
+  // wall(), which otherwise never jumps or goes back.
   void leap(Duration by) { offset_ = offset_ + by; }
   // Returns the offset of this wall clock from the monotonic clock: wall() minus now().
   [[nodiscard]] Duration offset() const { return offset_; }

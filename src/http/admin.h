@@ -35,8 +35,8 @@ struct NodeStatus {
   uint32_t leaders = 0;   // groups that it leads
   bool ready = false;     // whether the node has reported itself as ready in the last few seconds
   std::string ready_why = {};
-  // The reason why this node must not be stopped now. It is empty if every group would keep a
-  // majority of ready nodes without this node and the other nodes on its host.
+  // The reason why this node must not be stopped now, or empty if stopping it is safe. Safe means
+  // that every group keeps a majority of ready nodes even if all nodes on this node's host stop.
   std::string must_run = {};
   std::string version = {};  // the release that the node runs; empty if it is unknown
   // The format level (the version of the replicated data formats) that the node's release supports.
@@ -133,8 +133,8 @@ class Admin {
   virtual ~Admin() = default;
 
   [[nodiscard]] virtual ClusterStatus status() = 0;
-  // Like status(), but asks the other nodes whether they are still ready. Their periodic reports do
-  // not show a node that has just been stopped.
+  // Like status(), but first asks the other nodes whether they are still ready. status() relies on
+  // periodic reports, so it may show a node as ready that has just been stopped.
   virtual void confirm_status(UniqueFunction<void(const ClusterStatus&)> done) { done(status()); }
   // Returns true if this node can serve linearizable requests for its groups; otherwise `why` has
   // the reason.

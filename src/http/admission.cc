@@ -128,8 +128,8 @@ void Connection::enter_gate(const std::shared_ptr<LiveExchange>& exchange) {
             return;
           }
         }
-        // Write the audit line before the handler runs, because the outcome of a destructive
-        // request may never become known.
+        // Write a destructive request to the audit log before it runs. It may take effect even if
+        // this node never learns the outcome.
         if (route.text.destroys) {
           gate->note((*caller)->name(), exchange->request().peer,
                      destruction_of(exchange->request()), "asked");

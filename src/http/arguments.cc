@@ -62,9 +62,10 @@ std::string list_names(std::initializer_list<std::string_view> names) {
 // with a dozen fields per item. Parsing that many takes some tens of milliseconds.
 constexpr size_t kJsonValuesMax = 250'000;
 
-// Estimates the number of JSON values by counting punctuation outside of strings. A parsed tree
-// needs about ten times the memory of its text, and a small compressed body can expand to millions
-// of values. This runs before the parser, so the text need not be valid JSON.
+// Returns true if the text has more than about kJsonValuesMax JSON values. This bounds the parser's
+// memory: a parsed tree is about ten times as large as its text, and a small compressed body can
+// expand to millions of values. Only punctuation outside of strings is counted, so the text need
+// not be valid JSON.
 bool has_too_many_values(std::string_view text) {
   size_t count = 0;
   bool in_string = false;
@@ -308,8 +309,8 @@ Result<CallOptions> read_call_options(const Request& request) {
       const Result<uint64_t> millis = parse_number(*age, "Idempotency-Age");
       RETURN_IF_ERROR(millis);
       const auto since = static_cast<int64_t>(std::min(*millis, kIdempotencyAgeMillisMax));
-      // Add the request timeout to the age, because the command may wait at this node for that long
-      // before it is applied.
+      // repeated() needs an upper bound on the time from the client's first attempt until this
+      // retry is applied. `since` is the time so far, and the retry may wait for up to `timeout`.
       options.key = state::repeated(options.key, Duration::millis(since) + *timeout);
     }
   }

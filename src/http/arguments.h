@@ -61,7 +61,7 @@ struct CallOptions {
 // Makes the error for an invalid request.
 [[nodiscard]] Status wrong(std::string text);
 [[nodiscard]] Result<CallOptions> read_call_options(const Request& request);
-// Reads the query parameters `fence` and `fence_domain`. Without them, the result's none() is true.
+// Reads the query parameters `fence` and `fence_domain`. Returns an empty Fence if they are absent.
 [[nodiscard]] Result<verb::Fence> read_fence(const Request& request);
 // Reads the query parameters `consistency` and `bound`.
 [[nodiscard]] Result<state::ReadMode> read_mode(const Request& request);
@@ -78,7 +78,8 @@ struct CallOptions {
 // Parses a flag: "true", "1" or an empty value ("?force") is true; "false" and "0" are false.
 [[nodiscard]] Result<bool> parse_flag(std::string_view text, std::string_view name);
 
-// Returns the query parameter `name`, otherwise the header, or nothing if both are missing.
+// Returns the query parameter `name`. If it is missing, returns the HTTP header named `header`, or
+// nullopt if that is missing too.
 [[nodiscard]] std::optional<std::string_view> argument(const Request& request,
                                                        std::string_view name,
                                                        std::string_view header = {});
@@ -105,8 +106,8 @@ struct CallOptions {
 [[nodiscard]] Result<std::optional<Duration>> duration_field(const boost::json::object& object,
                                                              std::string_view name);
 
-// Reads the field `name` as text, or decodes the field with the suffix "_base64" instead. Returns
-// nullopt if both are missing. The result points into `arena`.
+// Reads bytes that are given either as text in the field `name`, or encoded in the field
+// "<name>_base64". Returns nullopt if both fields are missing. The result points into `arena`.
 [[nodiscard]] Result<std::optional<std::string_view>> bytes_field(const boost::json::object& object,
                                                                   std::string_view name,
                                                                   Arena& arena);
@@ -115,7 +116,7 @@ struct CallOptions {
 // base64, in a field with the suffix "_base64".
 void write_bytes(std::string_view name, std::string_view bytes, JsonWriter& json);
 void add_origin(const state::Origin& origin, Response& response);
-// Responds with a JSON object, whose fields `write` writes.
+// Responds with a JSON object. The callback `write` adds the fields.
 template <class Write>
 void send_object(const Responder& responder, Write write) {
   Response response;

@@ -66,7 +66,7 @@ Result<uint8_t> read_rights(const json::object& object) {
   const json::value* const list = object.if_contains("rights");
   const uint8_t bits = list == nullptr ? 0 : bits_of(*list, kRights).value_or(0);
   if (bits == 0) {
-    return wrong("'rights' must be a list of read, write, admin");
+    return wrong("'rights' must be a list with one or more of 'read', 'write' and 'admin'");
   }
   return bits;
 }
@@ -218,7 +218,7 @@ Status create_token(AccessAdmin& access, const Request& request, const Responder
   const AccessAdmin::Grants grants = read(read_grants(body));
   RETURN_IF_ERROR(read.status());
   if (ttl == Duration()) {
-    return wrong("'ttl' must be at least 1ms; without it, the token does not expire");
+    return wrong("'ttl' must be at least 1ms; omit 'ttl' for a token that never expires");
   }
   access.create_token(
       name, grants, ttl.value_or(Duration()), [responder](const Result<std::string>& token) {

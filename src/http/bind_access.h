@@ -4,7 +4,7 @@
 // A grant is {"service", "scope", "prefix", "rights"}. It gives the rights to all names that begin
 // with the prefix, within one scope (such as a keyspace) of one service. Without "service", it
 // applies to all services. Passwords are never returned, and a new token is returned only once.
-// Hashes are exported only for backups, and imported when a backup is restored.
+// Password and token hashes are exported only for backups, and imported by a restore.
 #pragma once
 
 #include <string>
@@ -43,7 +43,7 @@ class AccessAdmin {
   // An empty password keeps the current one.
   virtual void put_user(const std::string& name, const std::string& password, const Grants& grants,
                         UniqueFunction<void(Status)> done) = 0;
-  // Returns the token itself, which cannot be retrieved again.
+  // Creates an API token, and passes its secret to `done`. The secret cannot be retrieved later.
   virtual void create_token(const std::string& name, const Grants& grants, Duration ttl,
                             UniqueFunction<void(Result<std::string>)> done) = 0;
   virtual void remove(Kind kind, const std::string& name, UniqueFunction<void(Status)> done) = 0;

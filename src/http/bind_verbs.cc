@@ -27,7 +27,7 @@ constexpr Parameter kFenceParameter = {"fence", In::kQuery, "string",
                                        "LOCK=TOKEN: reject the write if a later holder of the lock "
                                        "has written here. Alternative: the header Quorate-Fence."};
 constexpr Parameter kDomainParameter = {"fence_domain", In::kQuery, "integer",
-                                        "The domain of the fence's lock (default: 0)."};
+                                        "The domain of the lock in `fence` (default: 0)."};
 constexpr Parameter kConsistencyParameter = {
     "consistency", In::kQuery, "string", "linearizable (default), follower, bounded, eventual."};
 constexpr Parameter kBoundParameter = {
@@ -110,9 +110,9 @@ void run(const Route& route, const Request& request, const Responder& responder)
                                                        const state::Origin& origin) {
                        send_answer(answer, origin, clock.wall(), responder);
                      });
-  // Cancel the call if the client disconnects while waiting. Some commands, such as acquiring a
-  // lock, can wait although their verb lacks `may_wait`. They also return a call id, so they are
-  // cancelled too.
+  // Cancel the call if the client disconnects while waiting. A call that can wait has a nonzero id.
+  // Testing `may_wait` would not be enough, because some commands, such as acquiring a lock, wait
+  // without that flag.
   const bool is_asked_once = route.verb.may_wait && options->until == Instant();
   if (call != 0 && !is_asked_once) {
     give_up_if_gone(route.api, call, responder);

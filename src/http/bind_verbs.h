@@ -1,14 +1,20 @@
 // SPDX-License-Identifier: Apache-2.0
 // Generates the HTTP API of the services: one documented route for each verb (a command or query
-// that a service declares, see verb/rules.h).
+// that a service declares, see verb/rules.h). Verb::http can override the default route, which
+// looks like this:
 //
-//   POST /v1/queues/{queue...}/extend      with the other fields as JSON; or as Verb::http says
+//   POST /v1/queues/{queue...}/extend      the fields that are not in the path form the JSON body
 //
 // A GET or DELETE has its fields in the query string. A scope, such as a lock domain, is in the
-// query string for every method. The common options are the same for all verbs: `timeout`;
-// Idempotency-Key and `fence` for commands; `consistency` and `bound` for queries; and the field
-// `wait` for verbs that may wait. A route that does not fit this convention is written in the
-// service's folder, such as service/queue/api, with the functions below.
+// query string for every method. Requests also accept these options:
+//
+//   all verbs        `timeout`
+//   commands         Idempotency-Key, `fence`
+//   queries          `consistency`, `bound`
+//   blocking verbs   the field `wait`
+//
+// Routes that do not fit this convention are written by hand, using the functions below. They are
+// in the service's folder, such as service/queue/api.
 #pragma once
 
 #include <span>
@@ -33,11 +39,12 @@ inline constexpr Parameter kKeyParameter = {
 // The api and the clock must outlive the router.
 void bind_verbs(const verb::AnyApi& api, const env::Clock& clock, Router& router);
 
-// Reads the options that apply to the verb from the request.
+// Parses the common options of a request, such as `timeout`. `verb` describes the requested command
+// or query, and determines which options apply.
 [[nodiscard]] Result<verb::CallOptions> read_options(const Request& request,
                                                      const verb::VerbInfo& verb);
-// send_answer() responds with the answer as JSON, or with the error. sender_of() returns a callback
-// for a service's typed Api that does the same.
+// send_answer() sends `answer`, or its error, as a JSON response. sender_of() wraps send_answer()
+// in a completion callback that can be passed to a service's typed Api.
 void send_answer(const Result<verb::Printable>& answer, const state::Origin& origin, Stamp now,
                  const Responder& responder);
 template <class Answer>

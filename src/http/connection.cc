@@ -25,8 +25,8 @@ constexpr size_t kInputBytesSmallBody = 8 * 1024;
 constexpr size_t kBodyBytesOfStrangers = 16 * 1024;
 // When the node shuts down, a client that has begun a request gets this long to finish its headers.
 constexpr Duration kRestOfHead = Duration::seconds(1);
-// The interval at which the rights of a streaming client are checked again. They may be revoked
-// while the stream is open.
+// The interval at which the rights of a streaming client are checked again. The rights may be
+// revoked while the stream is open.
 constexpr Duration kAdmitInterval = Duration::seconds(1);
 
 constexpr char kFull[] =
@@ -58,8 +58,9 @@ Status check_once_each(const Request& request) {
 }
 
 // Checks the header Quorate-Cluster. A client sends it to make sure that an address still leads to
-// the same cluster as before. A node that does not know its cluster yet also refuses the request.
-// Otherwise it would hold the request, and later run it in whichever cluster it joins.
+// the same cluster as before. The request is refused if the header names a different cluster. It is
+// refused too while this node does not know its cluster, because the request would wait and could
+// later run in the wrong cluster.
 Status check_cluster(const Request& request, const ServerOptions& options) {
   const std::string_view wanted = request.header(kClusterHeader).value_or("any");
   const std::string own = wanted == "any" ? std::string() : options.identity();
@@ -155,7 +156,7 @@ void Connection::begin_head() {
   parser_->body_limit(shared_->options.body_bytes_max);
 }
 
-// Returns false if the parser has failed. In that case, it has sent the error response.
+// If `error` is a parse error, sends an error response and returns false.
 bool Connection::check(const boost::system::error_code& error) {
   if (!error || error == beast::error::need_more) {
     return true;
@@ -214,7 +215,7 @@ bool Connection::begin_body() {
   return true;
 }
 
-// A body of unknown length also counts as large.
+// True if the request body is larger than kBodyBytesOfStrangers, or if its length is unknown.
 bool Connection::is_large() const {
   const auto length = parser_->content_length();
   return !length.has_value() || *length > kBodyBytesOfStrangers;

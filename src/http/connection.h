@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
-// Connection: one client of the HTTP server. Internal to the folder.
+// Connection: the HTTP server's connection to one client. Only src/http uses it. Its states are:
 //
 //   idle -> head -> body -> handling -> idle ...      streaming -> idle
 //              \-> admitting -> body (authenticates the sender before a large body is read)
 //
-// Any error ends the connection after its response.
+// After any error, the server sends the error response and closes the connection.
 #pragma once
 
 #include <boost/beast/http/parser.hpp>
@@ -68,8 +68,8 @@ class Connection final : public listener::Connection {
   [[nodiscard]] bool is_large() const;
   void dispatch();
   void route(const std::shared_ptr<LiveExchange>& exchange);
-  // These are static because a request (an exchange) may outlive its connection, and even the
-  // server.
+  // handle() and handle_unpacked() are static because a request (an exchange) may outlive its
+  // connection, and even the server.
   static void handle(const std::weak_ptr<Server::Shared>& server,
                      const std::shared_ptr<LiveExchange>& exchange);
   static void handle_unpacked(const std::weak_ptr<Server::Shared>& server,

@@ -44,8 +44,8 @@ boost::json::value parsed(std::string_view text) {
 constexpr std::string_view kDuration = R"("pattern":"^[0-9]+(ms|s|m|h|d)?$")";
 constexpr std::string_view kNotNegative = R"("minimum":0)";
 
-// Constraints for the OpenAPI schema of a request field, in addition to its type. They are looked
-// up by the field's name, because a name has the same meaning in all routes.
+// Extra constraints, such as a minimum, for the OpenAPI schema of a request field. The constraints
+// are looked up by field name, because a name has the same meaning in all routes.
 struct Bound {
   std::string_view name;
   std::string_view type;
@@ -120,8 +120,8 @@ struct Shape {
 
 void write_schema(const boost::json::value& example, Shape shape, JsonWriter& json);
 
-// Derives the schema of a list's elements from an example list. If its elements have different
-// types, the schema allows any type. A null among them means that every element may be null.
+// Derives the schema of a list's elements from an example list. If the example mixes types, the
+// schema allows any type. If the example contains a null, the schema allows null elements.
 void write_items(boost::json::array list, Shape shape, JsonWriter& json) {
   json.key("items");
   const size_t before = list.size();
@@ -417,7 +417,7 @@ std::string docs_page(const Router& router, std::string_view version) {
       "<meta name=viewport content=\"width=device-width\">";
   out.append(kStyle).append("<h1>Quorate HTTP API</h1><p>Version ").append(version);
   out +=
-      ". As an OpenAPI document: <a href=/openapi.json>/openapi.json</a>. Responses have the "
+      ". OpenAPI specification: <a href=/openapi.json>/openapi.json</a>. Responses have the "
       "headers <code>Quorate-Group</code>, <code>Quorate-Index</code>, <code>Quorate-Node</code> "
       "and <code>Quorate-Staleness-Ms</code>.</p><pre id=try>curl -X PUT --data-binary hello "
       "'http://127.0.0.1:8001/v1/kv/greeting?ttl=1h'\n"
@@ -436,8 +436,9 @@ std::string docs_page(const Router& router, std::string_view version) {
   out +=
       "<h2 id=errors>Errors</h2>"
       "<p>Every error has the body <code>{\"error\":{\"code\",\"message\","
-      "\"retry\",\"details\"}}</code>. Retry <code>safe</code>: nothing was done. "
-      "<code>with_key</code>: it may have been done; repeat it with the same "
+      "\"retry\",\"details\"}}</code>. If <code>retry</code> is <code>safe</code>, the request "
+      "had no effect. If it is <code>with_key</code>, the request may have taken effect; repeat "
+      "the request with the same "
       "<code>Idempotency-Key</code>.</p><section><table><tr><th>code<th>HTTP<th>retry<th>meaning";
   for (const CodeRow& row : code_table()) {
     if (row.code != Code::kOk) {
@@ -448,7 +449,7 @@ std::string docs_page(const Router& router, std::string_view version) {
   }
   out +=
       "</table></section><p>Some errors also have a <code>reason</code>. Programs should compare "
-      "it and the code, but never the message, which may change.</p>"
+      "the reason and the code, but never the message, which may change.</p>"
       "<section><table><tr><th>reason<th>usual code<th>message";
   for (const ReasonRow& row : reason_table().subspan(1)) {
     out.append("<tr><td><code>").append(row.name).append("</code><td><code>");

@@ -13,7 +13,8 @@ namespace quorate::http {
 [[nodiscard]] std::string openapi_document(const Router& router, std::string_view version);
 [[nodiscard]] std::string docs_page(const Router& router, std::string_view version);
 
-// Adds both pages. Call it last, because they show only the routes that were added before.
+// Adds the routes /openapi.json and /docs. Call this last, because they document only the routes
+// that the router already has.
 void bind_docs(Router& router, std::string_view version);
 
 }  // namespace quorate::http

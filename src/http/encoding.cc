@@ -63,8 +63,8 @@ Status too_large(size_t bytes_max) {
 }
 
 Status too_many_parts() {
-  return Status(Code::kTooLarge,
-                "the compressed body has more than " + std::to_string(kPartsMax) + " parts");
+  return Status(Code::kTooLarge, "the compressed body has more than " + std::to_string(kPartsMax) +
+                                     " parts (gzip members or zstd frames)");
 }
 
 // gzip() and zstd() compress into `packed`, and use its size on entry as the limit. They return

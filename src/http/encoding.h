@@ -26,13 +26,12 @@ enum class Coding { kIdentity, kGzip, kZstd };
 // The codings that requests may use, for the Accept-Encoding header of a response.
 inline constexpr std::string_view kCodingsTaken = "gzip, zstd";
 
-// Returns the preferred coding of an Accept-Encoding header: the one with the highest weight, and
-// zstd if two are equal. '*' selects gzip, which every client supports, unless the header excludes
-// gzip.
+// Returns the coding with the highest weight in an Accept-Encoding header; zstd wins a tie. The
+// wildcard '*' is read as gzip if the header does not exclude gzip, since every client supports it.
 [[nodiscard]] Coding choose_coding(std::string_view accept_encoding);
 
-// Compresses the body. Returns false, and leaves `packed` unspecified, unless the result is at
-// least an eighth smaller and has at most `bytes_max` bytes.
+// Compresses `body` into `packed`. Returns true if the result is at least an eighth smaller and has
+// at most `bytes_max` bytes. After false, the contents of `packed` are unspecified.
 [[nodiscard]] bool pack(Coding coding, std::string_view body, std::string& packed,
                         size_t bytes_max = SIZE_MAX);
 
@@ -40,7 +39,7 @@ inline constexpr std::string_view kCodingsTaken = "gzip, zstd";
 // input may consist of several gzip members or zstd frames, whose contents are concatenated.
 class Unpacker {
  public:
-  // REQUIRES: `packed` stays valid and unchanged until the end.
+  // REQUIRES: `packed` stays valid and unchanged until decompression has finished.
   Unpacker(Coding coding, std::string_view packed, size_t bytes_max);
   ~Unpacker();
   // Decompresses the next piece. Returns true when the body is complete, or an error has occurred.

@@ -36,8 +36,8 @@ class EventStream : public Client {
   [[nodiscard]] bool notify_on_room(UniqueFunction<void()> wake) override {
     return stream_->notify_on_progress(std::move(wake));
   }
-  // Returns the client's current rights. The connection checks the credentials of a stream again
-  // every second, and updates the caller in the request.
+  // Returns the client's current rights. They are up to date because the connection rechecks the
+  // credentials every second while it streams, and stores the result in the request's `caller`.
   [[nodiscard]] Result<const Caller*> caller(Instant) override {
     return responder_.request().caller.get();
   }

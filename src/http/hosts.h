@@ -2,9 +2,9 @@
 // Hosts: the allowlist for the Host header, which a server checks if access control is off.
 //
 // A web page can make its own host name resolve to this machine (DNS rebinding). The browser then
-// treats the node as the page's own site, lets the page read every response, and sends no header
-// that reveals this. But the Host header still has the page's name. So a name is accepted only if
-// no attacker can own it: an IP address, a name without a dot, one under .localhost, or a
+// treats the node as the page's own site, and lets the page read every response. The only sign of
+// this attack is the Host header, which contains the attacker's host name. So a name is accepted
+// only if no attacker can own it: an IP address, a name without a dot, one under .localhost, or a
 // configured one.
 #pragma once
 

@@ -238,9 +238,9 @@ void JsonSink::text(const Field& field, std::string_view value) {
   if (is_example() && !field.rule.example.empty()) {
     name(field);
     json_.raw(field.rule.example);
-    // A name chosen by a user, such as that of a message header, may itself end in "_base64".
-    // Clients would strip that suffix and decode the value. So encode the value and append a second
-    // suffix, which gives clients the original name and value.
+    // If a field's name ends in "_base64", clients strip that suffix and decode the value. A name
+    // chosen by a user, such as a message header's, may end that way by chance. So encode the value
+    // and append a second "_base64". Clients then recover the original name and value.
   } else if (field.name.ends_with("_base64")) {
     json_.field(std::string(field.name) + "_base64", std::string_view(base64_encode(value)));
   } else if (!field.name.empty()) {
@@ -290,8 +290,8 @@ void JsonSink::stamp(const Field& field, Stamp value) {
   }
   millis(field.name, value.millis());
   if (!rule.left.empty()) {
-    // Subtract milliseconds instead of Stamps. A key may expire in the year 9999, and a Duration
-    // only reaches 292 years.
+    // Compute in milliseconds. Subtracting two Stamps gives a Duration, which overflows at 292
+    // years, and a key may expire as late as the year 9999.
     millis(rule.left, std::max<int64_t>(value.millis() - now_.millis(), 0));
   }
   if (!rule.age.empty()) {

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 // JsonSource: reads the fields of a verb (a service's command or query) from an HTTP request. A
 // field comes from the path if the route's pattern names it. Otherwise it comes from the JSON body
-// or, without a body, from the query string. A scope, such as a lock domain, is always in the query
-// string.
+// or, without a body, from the query string. A field that selects a namespace, such as a lock
+// domain, always comes from the query string.
 #pragma once
 
 #include <boost/json/object.hpp>
@@ -50,8 +50,8 @@ class JsonSource final : public verb::FieldSource {
   In in_ = In::kBody;
   boost::json::object body_;
   const boost::json::object* object_ = nullptr;
-  // If this source reads an item of a list, this points to the item. A field with an empty name
-  // stands for the whole item.
+  // The list item that is being read, or null if the source reads a whole request. Asking for a
+  // field with an empty name returns the item itself.
   const boost::json::value* item_ = nullptr;
   std::string_view list_;  // the name of the item's list
   std::vector<std::string_view> asked_;

@@ -61,8 +61,8 @@ class LiveStream final : public BodyStream {
   }
 
  private:
-  // Returns the connection if it is still streaming, and otherwise null. finish() resets
-  // connection_, because the connection may then begin the stream of another request.
+  // Returns the connection if it is still streaming this response, and otherwise null. finish()
+  // resets connection_, so that the stream of a later request is not mistaken for this stream.
   [[nodiscard]] std::shared_ptr<Connection> live() const {
     std::shared_ptr<Connection> connection = connection_.lock();
     return connection && connection->streaming() ? connection : nullptr;

@@ -3,8 +3,9 @@
 // later.
 //
 // A Request lives as long as any of its Responders. Only the first response is sent. If all copies
-// of a Responder are destroyed without one, the client gets an internal error. Responding after the
-// client has disconnected is harmless. Everything runs on the loop of the server.
+// of a Responder are destroyed before a response is sent, the client gets an internal error.
+// Responding after the client has disconnected is harmless. Everything runs on the server's event
+// loop.
 #pragma once
 
 #include <cstdint>
@@ -84,10 +85,9 @@ class Responder {
   [[nodiscard]] const Request& request() const;
   void send(Response response) const;
   void fail(const Status& status, std::string_view details = {}) const;
-  // Registers a cancellation callback for a request that may wait for a long time. `gone` runs at
-  // most once: when the client disconnects or shuts down its side of the connection, or when the
-  // server stops. If the server stops, `gone` should send a response. It does not run after a
-  // response was sent.
+  // Registers a cancellation callback for a request that may wait for a long time. `gone` runs when
+  // the client closes or half-closes the connection. It also runs when the server stops, and should
+  // then send a response. `gone` runs at most once, and never after a response was sent.
   void on_gone(UniqueFunction<void()> gone) const;
   // Sends the head of `response` at once, and its body, if any, as the first piece. `gone` runs at
   // most once, if the client disconnects before finish().

@@ -85,8 +85,8 @@ void Connection::answer(const LiveExchange& exchange, Response response) {
   if (!has_room_for(response.body.size())) {
     const Method method = exchange.request().method;
     if (method != Method::kGet && method != Method::kHead) {
-      // There is no memory for the response. An error would be wrong, because the request may have
-      // changed data, so close the connection.
+      // There is no memory for the response, so close the connection. An error response would tell
+      // the client that the request failed, although it may have changed data.
       close();
       return;
     }

@@ -82,15 +82,16 @@ std::string_view parameter_name(std::string_view segment) {
   return segment.substr(1, segment.size() - (takes_many(segment) ? 5 : 2));
 }
 
-// True if the route accepts this method. A GET route also accepts HEAD, unless it modifies data. A
-// HEAD response has no body, so the client would never see a queue message that it has consumed.
+// True if the route accepts this method. A GET route also accepts HEAD, unless the route modifies
+// data. For example, a HEAD request must not consume a queue message, because the response has no
+// body in which to deliver the message.
 bool takes(const RouteText& text, Method method) {
   return text.method == method ||
          (method == Method::kHead && text.method == Method::kGet && !text.changes);
 }
 
-// Returns the number of matching literal segments, or -1 if the route does not match. A parameter
-// never begins with an empty segment, so "/v1/kv/" is not the key "".
+// Returns the number of matching literal segments, or -1 if the route does not match. The first
+// segment of a path parameter must not be empty, so "/v1/kv/" is not a request for the key "".
 int count_literals(const Router::Route& route, const Segments& path) {
   const Segments& pattern = route.segments;
   if (route.takes_many ? path.size() < pattern.size() : path.size() != pattern.size()) {
@@ -145,7 +146,7 @@ void read_parameters(const Segments& pattern, const Segments& path, Router::Matc
 namespace {
 
 // A header that changes the meaning of a request, and its equivalent query parameter. A route
-// supports the header if the route lists either of the two.
+// accepts the header only if the route's definition declares the header or the parameter.
 struct Guard {
   std::string_view header;
   std::string_view parameter = {};
@@ -225,9 +226,9 @@ void Router::add(const RouteText& text, Handler handler) {
   (route.leading >= 2 ? by_service_[route.segments[1]] : others_).push_back(&route);
 }
 
-// The route whose path matches best wins, even if it has another method. So a PUT to
-// "/v1/queues/jobs/ack" does not create a queue "jobs/ack", because that path belongs to a POST
-// route. A client must write such a name as "jobs%2Fack".
+// Routes are selected by path first, and only then by HTTP method. For example, the best match for
+// "/v1/queues/jobs/ack" is a POST route, so a PUT to that path fails instead of creating a queue
+// "jobs/ack". A client must write such a name as "jobs%2Fack".
 Router::Match Router::find(Method method, const Target& target) {
   Match match;
   match.allowed.reserve(8);

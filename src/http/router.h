@@ -5,8 +5,8 @@
 // "{key...}", may match several segments with their slashes. Literal segments take precedence over
 // parameters, regardless of the order of the routes. A handler must not block.
 //
-// A route must list all its parameters. The list also determines which headers the route supports;
-// see resolve_headers().
+// A route must list all its parameters. Headers that change the meaning of a request, such as
+// If-Match, are checked against this list; see resolve_headers().
 #pragma once
 
 #include <deque>
@@ -73,7 +73,8 @@ struct RouteText {
   // can also stream JSON lines.
   bool streams = false;
   bool destroys = false;  // it deletes a whole range of data, so the audit log records it
-  // Like `body_more`, for the fields of the response that `answer_example` leaves out.
+  // A JSON object with examples of the response fields that `answer_example` leaves out. It
+  // completes the OpenAPI schema.
   std::string_view answer_more = {};
   // True for a route that a running backup or restore calls constantly. The audit log omits these
   // calls.

@@ -15,8 +15,8 @@ struct RouteRow {
   RouteText text;
   // Responds now or later; returns an error if the request is invalid.
   Status (*run)(Context& context, const Request& request, const Responder& responder);
-  // If true, unknown query parameters are ignored. Health checks and metrics scrapers may send
-  // some.
+  // If true, unknown query parameters are ignored. This is for health checks and metrics scrapers,
+  // which may add parameters of their own.
   bool takes_any_query = false;
 };
 

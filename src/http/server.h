@@ -36,9 +36,9 @@
 
 namespace quorate::http {
 
-// A client can send this header with the identity of the cluster that it expects, and any other
-// cluster refuses the request. The value "any" matches every cluster. The response to such a
-// request has the same header, with the identity of this cluster.
+// In this header, a client can name the identity of the cluster that it expects. Any other cluster
+// refuses the request. The value "any" matches every cluster. Whenever a request has this header,
+// the response has it too, with the identity of the responding cluster.
 inline constexpr std::string_view kClusterHeader = "Quorate-Cluster";
 
 struct ServerOptions {
@@ -80,8 +80,8 @@ class Server {
   void set_end_of_turn(UniqueFunction<void(UniqueFunction<void()>)> at_end_of_turn);
   // Starts listening, and returns the port that was bound. It may be called for several addresses.
   [[nodiscard]] Result<uint16_t> listen(const listener::ListenOptions& options);
-  // Stops listening, closes idle connections and lets current requests finish; `done` runs when no
-  // connection is left. Streams end.
+  // Stops listening, closes idle connections and ends streaming responses. Other requests in
+  // progress may finish. `done` runs when no connection is left.
   void drain(UniqueFunction<void()> done);
   [[nodiscard]] size_t connections() const;
 

@@ -14,7 +14,8 @@
 
 namespace quorate::http {
 
-// A stream that collects its bytes for the test. Like a real one, it closes if too many are unread.
+// A BodyStream that collects the written bytes for a test. Like a real stream, it closes if too
+// many bytes are unread.
 class CaughtStream final : public BodyStream {
  public:
   bool write(std::string_view piece) override {
@@ -121,7 +122,7 @@ using TestHeaders = std::vector<std::pair<std::string_view, std::string_view>>;
   return exchange;
 }
 
-// Like begin(), for a handler that responds before it returns. If it does not, the status is 0.
+// Like begin(), but returns the response. Its status is 0 unless the handler responds at once.
 [[nodiscard]] inline Response ask(Router& router, Method method, std::string target,
                                   std::string body = {}, TestHeaders headers = {}) {
   const auto exchange =

@@ -116,9 +116,9 @@ struct Ran {
     // reply to send if it times out.
     kBlocked = 1,
 
-    // kWrites and kTooLong only occur if the batch was sent as a query, which must neither write
-    // nor take long. The batch has then stopped early, and the sender must resend the remaining
-    // commands as a write.
+    // kWrites and kTooLong mean that a batch sent as a read-only query has stopped early, because a
+    // query must neither write nor take long. The sender must resend the remaining commands as a
+    // write.
     kWrites = 2,   // the next command needs to change the state
     kTooLong = 3,  // the next command needs more time, so the leader must run it speculatively
   };
@@ -139,9 +139,9 @@ struct Ran {
   // The names of the destructive commands, such as FLUSHALL, that scripts have called. They go into
   // the audit log.
   std::vector<std::string_view> destructive = {};
-  // The changes that this Run has made have the revisions `first_revision` to `revision`. CLIENT
-  // TRACKING with NOLOOP uses them to recognize a client's own writes. The field is 0 in a query,
-  // and at format level 0.
+  // The changes of this batch of commands have the revisions `first_revision` to `revision`. CLIENT
+  // TRACKING with NOLOOP uses this range to recognize a client's own writes. `first_revision` is 0
+  // in a query, and at format level 0.
   Revision first_revision = {};
   std::vector<redis::ScriptCalls> script_calls = {};
   static void fields(auto& self, auto& io) {
@@ -199,7 +199,7 @@ using Answer = std::variant<Status, Found, Written, Removed, Stored, Items, Page
 void encode(const Answer& answer, std::string& out);
 // Writes the same bytes as the overload above, without constructing an Answer. This keeps Put fast.
 void encode(const Written& written, std::string& out);
-// Returns the encoded answer or error, or kCorrupted if the bytes cannot be decoded.
+// Decodes an answer, which may itself be an error. Returns kCorrupted if the bytes are malformed.
 [[nodiscard]] Answer decode_answer(std::string_view bytes);
 
 }  // namespace quorate::kv

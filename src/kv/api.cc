@@ -230,8 +230,8 @@ struct Api::Join {
       return;
     }
     if (!failure.ok() && succeeded > 0 && !std::is_same_v<Verb, Stats>) {
-      // A permanent error keeps its code, since a retry would fail again. After any other error, a
-      // retry can complete the batch.
+      // The batch was partly applied. A permanent error keeps its code, since a retry would fail
+      // again. Any other error becomes kUnknownOutcome, since a retry can complete the batch.
       const bool is_final = row_of(failure.code()).retry == Retry::kNo;
       failure =
           is_final
@@ -262,11 +262,11 @@ void Api::split_write(std::vector<std::pair<GroupId, Verb>> parts, const WriteOp
   WriteOptions each = options;
   if (parts.size() > 1 && !options.key.none()) {
     // Record the idempotency key in every group of the keyspace, so that all groups reject a
-    // different batch that wrongly reuses the key. A group that has no part in this batch gets a
-    // no-op (an empty Sweep) for this purpose.
+    // different batch that reuses it. A group that this batch does not write to gets a no-op (an
+    // empty Sweep) that carries the idempotency key.
     //
-    // An earlier batch that was not split may have recorded the same key in just one group. To
-    // avoid a clash with that record, a split batch uses a key that is derived from the client's.
+    // A split batch records a value derived from the idempotency key. The original value could
+    // clash with the record that an earlier, unsplit batch has left in just one group.
     each.key = options.key.in_epoch(UINT64_MAX);
     for (const GroupId group : groups_of(parts.front().second.keyspace, {})) {
       if (std::ranges::find(parts, group, &std::pair<GroupId, Verb>::first) == parts.end()) {
@@ -294,8 +294,8 @@ bool Api::shrinks(GroupId group, Checked<Put> command) {
   return before.found() && command->value.size() <= before.value_bytes;
 }
 
-// True if the cache settings that were used to route the request are still current, according to
-// the local replica (see state/routing.h). REQUIRES: the local replica may be read.
+// Returns true if the request was routed with the same version of the cache settings that this
+// node's replica of `group` has (see state/routing.h). REQUIRES: that replica may serve reads.
 bool Api::is_current_here(GroupId group, const Routing& routing) {
   const Hosted* const owner =
       proposer_.read_here(group, routing.owner, {Consistency::kEventual, {}}).machine;
@@ -435,8 +435,8 @@ void Api::get_many(const GetMany& query, const ReadOptions& options, DoneOf<GetM
     }
     done(whole_or(it.failure, std::move(items)), it.origin);
   };
-  // `merge` is called if the collected answers grow too large. A scan could shorten its page here,
-  // but get_many must return every key, so it frees the answers and fails.
+  // `merge` is called if the collected answers grow too large. Unlike a scan, get_many cannot
+  // return a partial result, so the answers are freed and the request fails.
   all->merge = [](Gathered& it) {
     it.failure = Status(Code::kTooLarge, kTooManyBytes);
     std::vector<std::string>(it.answers.size()).swap(it.answers);

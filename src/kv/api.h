@@ -45,17 +45,18 @@ struct WriteOptions {
   // An optional fencing token (see kMayBeFenced). The strings that it points to must stay valid
   // until the call returns.
   Fence fence = {};
-  // The client whose rights are checked. The check happens before the call returns. If this is
-  // null, everything is allowed.
+  // The client whose rights are checked, or null to allow everything. The rights are checked before
+  // the Api function returns.
   const Caller* caller = nullptr;
-  // The version of the cache settings by which the request was routed. The group rejects the
-  // request if they have changed since (state/routing.h). Only the cache service sets this.
+  // The version of the cache region's settings that the sender used to route the request. The group
+  // rejects the request if that version is stale (state/routing.h). Only the cache service sets
+  // this field.
   Routing routing = {};
 };
 
-// The lock domain that is reserved for the fencing tokens of the cache service. So that clients
-// cannot forge such a token, the domain is only accepted in a write with WriteOptions::routing,
-// which only the cache service sets.
+// The lock domain that is reserved for the fencing tokens of the cache service. A write may use
+// this domain only together with WriteOptions::routing. Only the cache service sets that field, so
+// clients cannot forge such a token.
 inline constexpr DomainId kCacheFences{UINT32_MAX};
 
 struct ReadOptions {
@@ -133,15 +134,16 @@ class Api {
   // REQUIRES: the arguments match the command's arity.
   [[nodiscard]] static Status permit(const Caller* caller, KeyspaceId keyspace,
                                      const redis::Command& command, redis::Arguments arguments);
-  // Returns the caller's rights, and the range of hash slots of the partition that contains `slot`.
-  // The state machine needs both to check nested Redis commands, such as those that a script calls.
-  // If scripts may run, set `with_grants` to include the user's name and all grants. The result
-  // points into `caller`.
+  // Returns the data that the state machine needs to check nested Redis commands, such as those in
+  // a script: the caller's rights, and the slot range of the partition that contains `slot`.
+  // `with_grants` adds the user's name and all grants; set it if the request may run a script. The
+  // result points into `caller`.
   [[nodiscard]] redis::Access access_of(const Caller* caller, KeyspaceId keyspace, uint16_t slot,
                                         bool with_grants) const;
-  // These three send their request to the given group without checking the client's rights for its
-  // keys; call permit() first. run() proposes Redis commands to the log, and run_query() runs them
-  // as a read. listen() is the heartbeat that keeps a node's Pub/Sub subscriptions alive.
+  // run(), run_query() and listen() send a request to the given group. They do not check the
+  // client's rights for the keys; call permit() first. run() proposes Redis commands to the log,
+  // and run_query() runs them as a read. listen() is the heartbeat that keeps a node's Pub/Sub
+  // subscriptions alive.
   template <class F>
   void run(GroupId group, const Run& command, const WriteOptions& options, F&& done) {
     if (const Status known = command.check_known(); !known.ok()) {
@@ -275,8 +277,8 @@ class Api {
       return done(Result<typename V::Answer>(Status(Reason::kShortOfMemory)), Origin{});
     }
     if (has_absolute_expiry(command) && proposer_.is_clock_skewed()) {
-      // The error must be retryable: this also happens briefly after a restart, and the request
-      // may be the retry of a write that was applied before the restart.
+      // The error must be retryable. The clock also counts as skewed for a moment after a restart,
+      // when a client may be retrying a write that was applied before the restart.
       const Status refusal(Code::kUnavailable, redis::parse_error(redis::kClockSkewed).message());
       return done(Result<typename V::Answer>(refusal), Origin{});
     }
@@ -305,19 +307,19 @@ class Api {
     send<typename V::Answer>(group, {body, level}, options, std::forward<F>(done));
     scratch_ = std::move(body);
   }
-  // Inserts a hash of the request into `body` at offset `at`. When a group sees an idempotency key
-  // again, it compares this hash to verify that the request is the same (state/batch.h calls the
-  // hash a "stand-in"). The hash ignores Run::level and Run::is_clock_skewed, because the node sets
-  // them, and they may differ in a retry. REQUIRES: `body` has the routing and fence prefixes, but
-  // not yet the encoded Run.
+  // Inserts a hash of `run` into `body` at offset `at`. The group uses the hash to verify that a
+  // request with a known idempotency key equals the original request (see "stand-in" in
+  // state/batch.h). Run::level and Run::is_clock_skewed are not hashed, because the node may set
+  // them differently in a retry.
+  // REQUIRES: `body` has the routing and fence prefixes, but not yet the encoded Run.
   static void insert_fingerprint(Run run, size_t at, std::string& body);
   // True if the Put replaces a value by one that is no larger, judging by the local replica. Such a
   // write is allowed even while the node is short of memory.
   [[nodiscard]] bool shrinks(GroupId group, Checked<Put> command);
   [[nodiscard]] static bool shrinks(GroupId, const auto&) { return false; }
-  // True for commands that add only a little data. A node at its memory limit still accepts them,
-  // until it has also used up its memory reserve. propose() treats a command with a fencing token
-  // in the same way, because the group stores the token.
+  // True for commands that add only a little data. A node that is short of memory has a reserve for
+  // such commands, and rejects them only when the reserve is used up. A command with a fencing
+  // token needs the reserve too (see propose()), because the group stores the token.
   [[nodiscard]] static bool uses_reserve(const Run& command) { return command.uses_reserve(); }
   [[nodiscard]] static bool uses_reserve(const RateLimit&) { return true; }
   [[nodiscard]] static bool uses_reserve(const auto&) { return false; }

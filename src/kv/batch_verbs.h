@@ -145,9 +145,9 @@ struct Compare {
 };
 
 // Runs the operations in `then` if all comparisons are true, or else those in `otherwise`. They run
-// in order and in isolation. An operation that fails changes nothing and does not affect the
-// others. As with MULTI, the whole transaction is undone if an operation violates a quota, a unique
-// index or a size limit.
+// in order and in isolation. If an operation violates a quota, a unique index or a size limit, the
+// whole transaction is undone, as with this server's MULTI. An operation that fails for any other
+// reason changes nothing, and the other operations still take effect.
 struct Txn {
   using Answer = TxnDone;
   static constexpr Verb kVerb = {"transact", "Run several operations atomically."};
@@ -183,7 +183,8 @@ inline constexpr Rule kSettingsRevision = {.min = 1};
 struct SetKeyspace {
   using Answer = Settled;
   KeyspaceId keyspace = {};
-  // The version of the settings. The group ignores the command unless this is newer than its own.
+  // The version of the settings. A group that already has this version or a newer one ignores the
+  // command.
   uint64_t revision = 0;
   uint64_t keys_max = 0;   // 0 means no quota
   uint64_t bytes_max = 0;  // of keys and values; 0 means no quota
@@ -196,13 +197,13 @@ struct SetKeyspace {
   bool operator==(const SetKeyspace&) const = default;
 };
 
-// Sets the minimum size of the values that are compressed. A value is only stored compressed if
-// that makes it at least one eighth smaller.
+// Sets the size threshold for compressing a keyspace's values. A value is stored compressed only if
+// compression makes it at least one eighth smaller.
 struct SetCompression {
   using Answer = Settled;
   KeyspaceId keyspace = {};
-  // The version of the settings, starting at 1. The group ignores the command unless this is newer
-  // than that of its last SetCompression.
+  // The version of the settings, starting at 1. A group ignores the command if it has already
+  // applied a SetCompression with this version or a newer one.
   uint64_t revision = 0;
   uint64_t above = 0;  // the threshold in bytes; 0 turns compression off
   static void fields(auto& self, auto& io) {

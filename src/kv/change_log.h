@@ -2,14 +2,16 @@
 // ChangeLog: gives each change in a Raft group a sequence number, its revision, and appends the
 // change to the in-memory history that watchers read.
 //
-// The revision grows by one with each Pub/Sub message, and with each change to a key, its TTL, an
-// element of a collection, or the settings or indexes of a keyspace. Apart from the table of
-// records, the revision is the only replicated state.
+// The revision grows by one with each of these events:
+//   - a Pub/Sub message;
+//   - a change to a key, to its TTL, or to an element of a collection;
+//   - a change to the settings or indexes of a keyspace.
+// Apart from the table of records, the revision is the only replicated state.
 //
 // Pub/sub messages have a second history, so that key changes cannot displace them. The main
 // history has an empty placeholder for each message.
 //
-//   1. Outside speculative execution, history().end() equals revision().
+// Invariant: outside speculative execution, history().end() equals revision().
 #pragma once
 
 #include <cstdint>
@@ -30,7 +32,7 @@ class ChangeLog {
       : history_(history_bytes_max), messages_(history_bytes_max) {}
 
   // Call begin_entry() before applying a log entry, and begin_command() before each command in it.
-  // They reset the history's size limits per entry and per command.
+  // The history has a byte budget per entry and one per command, which these calls reset.
   void begin_entry() { history_.begin_entry(); }
   void begin_command(Stamp at) {
     at_ = at;
@@ -52,13 +54,13 @@ class ChangeLog {
     }
     history_.append(entry);
   }
-  // A shorter form of append(), for a change without compressed values. It is used for changes that
-  // watchers of keys do not receive, such as a new TTL, a Pub/Sub message or changed settings.
+  // Shorthand for append(), for a change without compressed values. Callers use note() for changes
+  // that watchers of keys do not receive, such as a new TTL, a Pub/Sub message or changed settings.
   void note(KeyspaceId keyspace, const Change& change, Stamp expires = Stamp::never()) {
     append({.keyspace = keyspace, .change = change, .expires = expires});
   }
-  // Records a change of a row, such as an element of a collection. It advances the revision but
-  // adds nothing to the history, because watchers only receive changes of keys.
+  // Records a change of an internal record (a "row"), such as an element of a collection. Advances
+  // the revision but adds nothing to the history, because watchers only receive changes of keys.
   void note_row() {
     ++revision_;
     if (!is_speculating_) {
@@ -67,7 +69,7 @@ class ChangeLog {
   }
   void bump_wake_count() { ++wake_count_; }
   // While the leader executes commands speculatively, changes get revisions but are not written to
-  // the history. The caller must undo them afterwards.
+  // the history. The caller must roll back these changes afterwards (see return_to()).
   void set_speculating(bool is_speculating) { is_speculating_ = is_speculating; }
   void return_to(const Mark& mark) {
     revision_ = mark.revision;
@@ -84,8 +86,9 @@ class ChangeLog {
   [[nodiscard]] Mark mark() const { return {revision_, history_.mark(), messages_.mark()}; }
   [[nodiscard]] Revision revision() const { return revision_; }
   [[nodiscard]] const History& history() const { return history_; }
-  // The separate history of Pub/Sub messages. It also has the changes that end subscriptions:
-  // kForgotten (a subscribed node is gone) and kDrop (a keyspace was dropped).
+  // The history of Pub/Sub messages, which is kept apart from history(). It includes the events
+  // that end subscriptions: kForgotten (a subscribed node is gone) and kDrop (a keyspace was
+  // dropped).
   [[nodiscard]] const History& messages() const { return messages_; }
   // The time of the current command.
   [[nodiscard]] Stamp at() const { return at_; }

@@ -6,7 +6,8 @@
 // Decoded commands point into the input bytes. Decoding also checks the limits, so the state
 // machine does not check them again.
 //
-// Keyspaces are identified by number, and 0 is the default keyspace. The catalogue has the names.
+// Commands identify a keyspace by number; 0 is the default keyspace. The catalogue maps keyspace
+// names to these numbers.
 #pragma once
 
 #include <cstdint>
@@ -27,11 +28,12 @@
 namespace quorate::kv {
 
 // A command guarded by a fencing token (fence.h). It fails with precondition_failed if a later
-// holder of the lock has written to this keyspace in this group. Otherwise the token is recorded,
-// even if the command itself fails, and older tokens are rejected from then on.
+// holder of the lock has written to this keyspace in this group. If the token passes this check, it
+// is recorded even if the inner command fails. Older tokens are rejected from then on.
 struct Fenced {
-  // These types have the same positions here as in Command, and so the same tags. A Fenced command
-  // can therefore be encoded as the fence followed by the ordinary encoding of the inner command.
+  // Each type has the same variant index in Op as in Command, and so the same tag on disk. A Fenced
+  // command can therefore be encoded as the fence followed by the ordinary encoding of the inner
+  // command.
   using Op = std::variant<Put, PutMany, DeleteRange, Run>;
   Fence fence = {};
   Op op = {};
@@ -79,8 +81,8 @@ void begin_fenced(const Fence& fence, std::string& out);
 [[nodiscard]] Result<Command> decode_command(std::string_view bytes);
 [[nodiscard]] Result<Query> decode_query(std::string_view bytes);
 
-// Decodes a Put without constructing a Command, for speed. Returns false if the bytes are another
-// command, or a Put that decode_command() would refuse.
+// Decodes a Put without constructing a Command, for speed. Returns false unless the bytes are a Put
+// that decode_command() would accept.
 [[nodiscard]] bool decode(std::string_view bytes, Put& put);
 // Reads the keyspace and key of a Put; returns false for other commands.
 [[nodiscard]] bool decode_key(std::string_view bytes, KeyspaceId& keyspace, std::string_view& key);

@@ -13,7 +13,7 @@
 
 namespace quorate::kv {
 
-// The expiry that a write requests. A TTL counts from the timestamp of the command.
+// Specifies when a written key expires. A TTL counts from the timestamp of the write command.
 class Lifetime {
  public:
   enum class Kind : uint8_t { kForever = 0, kKeep = 1, kFor = 2, kUntil = 3 };

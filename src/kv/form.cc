@@ -34,7 +34,8 @@ bool takes_sign(std::string_view field) { return field == "by"; }
 // ---- plain fields -------------------------------------------------------------------------------
 
 void Form::read_field(Field field, std::string_view& text) {
-  // A value may be empty, but the client must pass it explicitly.
+  // Fields with a minimum length are required. So are the value to store (even an empty one) and
+  // the field to index.
   field.is_required =
       field.rule.min > 0 || &field.rule == &kNewValue || &field.rule == &CreateIndex::kField;
   if (!field.rule.internal) {

@@ -76,7 +76,8 @@ class Form {
   FieldSource& source_;
   const KeyspaceId keyspace_;
   Texts& texts_;
-  // True if the client gave an empty "end". In a Range, that would mean "no upper bound".
+  // True if the client gave an empty "end". A Range treats that as "no upper bound", so it is
+  // rejected for DeleteRange.
   bool has_empty_end_ = false;
 };
 
@@ -85,9 +86,11 @@ class Form {
 //
 // True if the field may hold arbitrary bytes, so that clients may also send it as "NAME_base64".
 [[nodiscard]] bool takes_bytes(std::string_view field);
-// True if the field is any JSON scalar. Its text is JSON, so a string keeps its quotes.
+// True if the field accepts a JSON scalar of any type. The value is kept as JSON text, so a string
+// keeps its quotes.
 [[nodiscard]] bool takes_scalar(std::string_view field);
-// True if the field is a number that may be negative. It is passed on as its two's complement.
+// True if the field is a signed integer. A FieldSource returns numbers as unsigned, so it returns a
+// negative value in two's complement.
 [[nodiscard]] bool takes_sign(std::string_view field);
 
 // Describes the command or query V at run time, for the API documentation and the command line.

@@ -20,7 +20,8 @@ constexpr unsigned kTypeShift = 5;
 // Flag in the kind byte: a varint follows with the number of revisions skipped before this change.
 constexpr uint8_t kSkips = 128;
 
-// The maximum size of an entry without its strings: tag, kind, varints and expiry time.
+// The maximum total size of an entry's tag, kind, varints and expiry time. The key and the values
+// are not included.
 constexpr size_t kFieldsBytesMax = 2 + 9 * 10 + sizeof(uint64_t);
 
 // A writer without bounds checks. The caller must have reserved enough space.
@@ -78,8 +79,9 @@ char* History::Bytes::open_end(size_t room) {
   return data_.get() + size_;
 }
 
-// Encodes a change. Its revision is implied by its position in the block, and its time is stored as
-// a delta from the previous change.
+// Appends an encoded change to `out`. The revision is not stored, only the number of revisions
+// `skipped` since the previous change. The time is stored relative to `before`, the time of the
+// previous change.
 void History::write(const Entry& entry, uint64_t skipped, Stamp before, Bytes& out) {
   const Change& change = entry.change;
   const bool has_end = entry.expires != Stamp::never();

@@ -57,15 +57,16 @@ class PageRoom {
 
 class History {
  public:
-  // However much one command writes, at most this many bytes count against the history's size
-  // limit. So a large command cannot push out the changes that watchers are about to read.
+  // Each command counts as at most this many bytes against the history's size limit. So a large
+  // command cannot push out the changes that watchers are about to read.
   static constexpr size_t kCommandCountedMax = limits::kKvHistoryBytesMax / 16;
   // A change normally includes the key's old value. Once the old values in one log entry add up to
   // this size, further ones are omitted, because copying a large old value would take as long as
   // the write itself.
   static constexpr size_t kPreviousBytesMax = 1024 * 1024;
-  // The hard limit on the history's memory. Unlike the normal size limit, it counts large commands
-  // in full (see kCommandCountedMax). It is large enough for the largest command.
+  // The hard limit on the history's real memory use. The normal size limit does not bound memory,
+  // because it counts at most kCommandCountedMax bytes per command. The hard limit leaves room for
+  // the largest command.
   static constexpr size_t kBytesMax = 6 * limits::kValueBytesMax;
 
   explicit History(size_t counted_max = limits::kKvHistoryBytesMax) : counted_max_(counted_max) {}
@@ -86,7 +87,8 @@ class History {
   // They reset the limits kPreviousBytesMax and kCommandCountedMax.
   void begin_entry() { previous_left_ = kPreviousBytesMax; }
   void begin_command() { countable_left_ = kCommandCountedMax; }
-  // REQUIRES: revisions increase. Gaps are allowed, for changes that belong to another history.
+  // REQUIRES: revisions increase. Gaps are allowed, because key changes and Pub/Sub messages share
+  // one sequence of revisions but are stored in separate History objects.
   void append(const Entry& entry);
   // Advances end() past a change that is not stored.
   void skip_to(Revision revision) { end_ = revision; }
@@ -172,8 +174,8 @@ class History {
   std::deque<Block> blocks_;
   size_t bytes_ = 0;
   size_t counted_ = 0;
-  // The parts of kCommandCountedMax and kPreviousBytesMax that the current command and log entry
-  // have not used yet.
+  // The remaining byte budgets of the current command (see kCommandCountedMax) and of the current
+  // log entry (see kPreviousBytesMax).
   size_t countable_left_ = kCommandCountedMax;
   size_t previous_left_ = kPreviousBytesMax;
   Revision begin_;

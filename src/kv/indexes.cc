@@ -143,9 +143,9 @@ void SecondaryIndexes::add_entry(Index& index, const std::string& entry) {
   }
 }
 
-// True if the index already has an entry with a given value for a key other than `key`. `prefix` is
-// the common prefix of the index's entries, followed by that value in encoded form. Expired keys
-// are ignored.
+// Returns true if a key other than `key` already has a given indexed value. Expired keys are
+// ignored. `prefix` identifies the index and the value: it consists of the index's entry_prefix()
+// and the encoded value.
 bool SecondaryIndexes::is_taken(KeyspaceId keyspace, const std::string& prefix,
                                 std::string_view key, Stamp at) const {
   for (Table::Cursor entry = table_.at_or_after(prefix);
@@ -174,8 +174,8 @@ Status SecondaryIndexes::check_unique(KeyspaceId keyspace, std::string_view key,
   return Status::success();
 }
 
-// Checks that no value in the batch violates a unique index, either with an existing key or with
-// another item of the batch.
+// Checks the batch against the unique indexes. Each item's indexed value must differ from the
+// values of other existing keys, and from those of the other items in the batch.
 Status SecondaryIndexes::check_unique(const PutMany& command, Stamp at) const {
   for (const Index& index : of(command.keyspace)) {
     if (!index.record.unique || !is_kept(index.record.stage) || MUTANT(unique_ignores_batches)) {
@@ -262,8 +262,9 @@ void SecondaryIndexes::put_definition(KeyspaceId keyspace, const Index& index) {
 
 // ---- incremental build and removal -------------------------------------------------------------
 
-// If building a unique index finds a duplicate value, the entries built so far are removed, and the
-// index remains in the stage kFailed.
+// Continues building and dropping the keyspace's indexes, within a budget of `left` steps. Returns
+// true if no work remains. If the build of a unique index finds a duplicate value, the entries
+// built so far are removed, and the index remains in the stage kFailed.
 bool SecondaryIndexes::maintain(KeyspaceId keyspace, Stamp at, uint64_t& left) {
   for (size_t number = 0; number < of(keyspace).size();) {
     Index& index = changeable(keyspace)[number];
@@ -286,8 +287,8 @@ bool SecondaryIndexes::maintain(KeyspaceId keyspace, Stamp at, uint64_t& left) {
   return true;
 }
 
-// Adds entries for the keys after the cursor. Returns true once the index is ready, or has failed
-// because it is not unique.
+// Continues building the index, starting after the last key processed (record.cursor). Returns true
+// once the build has ended: the index is ready, or a duplicate value violates its uniqueness.
 bool SecondaryIndexes::build(KeyspaceId keyspace, Index& index, Stamp at, uint64_t& left) {
   const std::string prefix = entry_prefix(keyspace, index.record.number);
   const TableKey begin(keyspace, RecordKind::kKey, {});

@@ -6,9 +6,10 @@
 // write updates its entries at once, even while the index is being built. So the build only adds
 // missing entries and needs no lock against writers.
 //
-//   1. A ready index has an entry for each key that has a value for it, and no other entries.
-//   2. An index is in memory exactly while its definition is in the table, so that a replica that
-//      restores a snapshot between two steps behaves like the others.
+// Invariants:
+//   1. A ready index has one entry for each key whose JSON has a value to index, and no others.
+//   2. An index is in memory if and only if its definition is in the table. So a replica that
+//      restores a snapshot in the middle of a build or a drop behaves like the other replicas.
 #pragma once
 
 #include <cstdint>
@@ -67,7 +68,7 @@ class SecondaryIndexes {
   [[nodiscard]] Result<const Index*> find_ready(KeyspaceId keyspace, std::string_view name) const;
   [[nodiscard]] bool has_work(KeyspaceId keyspace) const;
   [[nodiscard]] std::vector<KeyspaceId> keyspaces() const;
-  // Fails if another key has the same value in a unique index.
+  // Fails if writing `value` to `key` would violate a unique index.
   [[nodiscard]] Status check_unique(KeyspaceId keyspace, std::string_view key,
                                     std::string_view value, Stamp at) const;
   [[nodiscard]] Status check_unique(const PutMany& command, Stamp at) const;

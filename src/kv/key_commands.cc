@@ -102,8 +102,8 @@ Status KeyCommands::check_many(const PutMany& command, Stamp at) {
   const bool is_limited = keys_.spaces().has_quota(command.keyspace);
   const bool surely_fits =
       nominal_bytes(keys_.table()) + limits::kRequestBytesMax <= kNominalBytesMax;
-  // Looking up the keys is only needed for if_all_absent, for a quota, or if the table is nearly
-  // full. In all other cases, it is safe to count every key as new.
+  // Skip the lookups where it is harmless to count every key as new. They are needed in three
+  // cases: if_all_absent is set, the keyspace has a quota, or the table is nearly full.
   const bool needs_lookup = command.if_all_absent || is_limited || !surely_fits;
   std::set<std::string_view> seen;
   for (size_t at_item = command.items.size(); at_item > 0; --at_item) {
@@ -132,9 +132,9 @@ Status KeyCommands::check_many(const PutMany& command, Stamp at) {
 }
 
 // Refuses a batch that would block the event loop for too long. A PutMany can neither pause nor be
-// undone, so its work is estimated before it starts. That is only needed if indexes must parse the
-// values, or if the batch may replace a lot of data; otherwise the size limit of a request is
-// enough.
+// undone, so its work is estimated in advance. Usually the request size limit already bounds the
+// work. The estimate is only needed if indexes must parse the values, or if the batch may overwrite
+// a lot of data.
 Status KeyCommands::check_work(const PutMany& command, Stamp at) const {
   const uint64_t parsing_work = kIndexingWork * keys_.indexes().of(command.keyspace).size();
   const uint64_t replaced_bytes_max =
@@ -212,8 +212,8 @@ Answer KeyCommands::run(const ExpireDue& command, const ApplyContext& context) {
 }
 
 // The functions below check preconditions: the comparisons of a transaction, and fencing tokens.
-// For each lock and keyspace, the largest token seen so far (the fence mark) is stored as a record
-// in the table. So it is included in snapshots and in the digest, and it expires like a key.
+// For each lock and keyspace, a table record (the fence mark) stores the largest token seen so far.
+// Like a key, this record is included in snapshots and in the digest, and can expire.
 namespace {
 
 template <class T>
@@ -348,7 +348,7 @@ Answer take_tokens(Keys& keys, const RateLimit& command, Stamp at) {
   if (!rated.allowed || cost == 0 || MUTANT(bucket_forgets)) {
     return rated;
   }
-  // A full bucket is equivalent to an absent one, so the record can expire once it is full.
+  // A missing record counts as a full bucket, so the record can expire when the bucket is full.
   bucket.end = rounded_up(at + rated.full_after);
   keys.put_expiring(place, encode_bucket(bucket), place.found() ? before.end : Stamp::never(),
                     bucket.end);

@@ -1,11 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
-// KeyCommands: applies the writes that are not implemented as Redis commands, either for speed
-// (Put, PutMany) or because they work incrementally (DeleteRange, ExpireDue). Like Redis commands,
-// they change keys through Keys, and send keyspace notifications. This file also declares the
-// functions for rate limits, for the comparisons of transactions, and for fencing tokens.
+// KeyCommands: applies the writes that are not implemented as Redis commands. Put and PutMany are
+// separate for speed, and DeleteRange and ExpireDue because they work incrementally. Like Redis
+// commands, these writes use the class Keys and send keyspace notifications. This file also
+// declares the functions for rate limits, for the comparisons of transactions, and for fencing
+// tokens.
 //
-//   1. A rejected command changes nothing, except that it may remove an expired key and record a
-//      fencing token.
+// Invariant: a rejected command changes nothing, except that it may remove an expired key and
+// record a fencing token.
 #pragma once
 
 #include <string>

@@ -56,8 +56,9 @@ void set_due(Due& due, std::string_view table_key, Stamp before, Stamp after) {
 
 }  // namespace
 
-// The work limit applies to all commands of a log entry together, because reads of the group have
-// to wait until the whole entry is applied. So the counters are only reset for a new entry.
+// Begins a command. Returns false if the command's log entry has already used up its work limit.
+// The limit is per entry, not per command, because it bounds how long reads are blocked: they wait
+// until the whole entry is applied.
 bool Keys::begin(const ApplyContext& context) {
   if (context.index != entry_) {
     entry_ = context.index;
@@ -114,8 +115,8 @@ void Keys::open(KeyHandle& handle) {
   }
 }
 
-// Removes expired keys before a write, because they must not count against the quota, even if the
-// leader's expiry command is late. One command removes a limited number of them.
+// Removes expired keys before a write, so that they do not count against the quota when the
+// leader's expiry command is late. Each call removes at most limits::kExpireItemsMax items.
 void Keys::make_room(KeyspaceId keyspace, Stamp at) {
   if (!spaces_.has_quota(keyspace)) {
     return;
@@ -322,8 +323,9 @@ void Keys::expire_first() {
 
 // ---- derived data -------------------------------------------------------------------------------
 
-// For keyspace settings and index definitions, this function only handles added records. A removal
-// (`sign` is -1) only comes from a rollback, and Undo never rolls those records back.
+// Updates derived data, such as expiry timers and usage, for a record that was added (`sign` is 1)
+// or removed by a rollback (-1). Keyspace settings and index definitions are never rolled back, so
+// their removal is not handled.
 bool Keys::derive(std::string_view key, std::string_view record, int64_t sign) {
   TableKeyParts parts;
   if (!parse_key(key, parts)) {
@@ -381,8 +383,8 @@ void Keys::clear() {
   steps_ = 0;
 }
 
-// The digest covers the table and the revision. An unused state machine must add nothing to the
-// digest of its group, so revision 0 is not mixed in.
+// The digest covers the table and the revision. Revision 0 means that the store was never written.
+// It is left out, because an unused state machine must not affect the digest of its group.
 uint64_t Keys::digest() const {
   const Revision revision = log_.revision();
   return revision.none() ? table_.digest() : table_.digest() + mix64(revision.value());

@@ -29,17 +29,18 @@
 
 namespace quorate::kv {
 
-// The state machine limits the work of a command, in a unit where copying one byte costs 1. These
-// are the costs of other operations. Compressing a byte costs kPackingWork. Storing a byte of a
-// large value in a batch costs kLargeWork, because the value is either compressed or needs new
-// memory in the table and the history. Parsing a byte for an index costs kIndexingWork. Removing
-// kRemovedPerWork bytes costs 1.
+// The state machine limits the work of a command. Copying one byte costs 1 unit of work.
+//   kPackingWork      the cost of compressing one byte
+//   kLargeWork        the cost per byte of storing a large value in a batch; such a value is
+//                     either compressed or needs new memory in the table and the history
+//   kIndexingWork     the cost of parsing one byte for an index
+//   kRemovedPerWork   the number of bytes that can be removed for 1 unit
 inline constexpr uint64_t kPackingWork = 3;
 inline constexpr uint64_t kLargeWork = 4;
 inline constexpr uint64_t kIndexingWork = 2;
 inline constexpr uint64_t kRemovedPerWork = 8;
-// This folder measures work in copied bytes, whereas Redis commands measure it in steps
-// (redis::Budget). One step takes about as long as copying this many bytes.
+// Converts between two units of CPU work. The code in src/kv counts copied bytes, and Redis
+// commands count "steps" (redis::Budget). One step takes about as long as copying this many bytes.
 inline constexpr uint64_t kWorkPerStep = 64;
 
 // A key that is about to be written. Keys::find() fills in its current record and its position in
@@ -63,7 +64,7 @@ class Keys {
   class Publisher {
    public:
     virtual ~Publisher() = default;
-    // Returns the cost of the notification, in steps of a redis::Budget.
+    // Sends one notification. Returns the CPU work that this took, in the unit of redis::Budget.
     virtual uint64_t publish(redis::Event event, std::string_view name,
                              const KeyHandle& handle) = 0;
   };
@@ -74,7 +75,8 @@ class Keys {
 
   // Begins a command. Returns false if the current log entry has used up its work limit.
   [[nodiscard]] bool begin(const ApplyContext& context);
-  // Makes the next begin() reset the work counters, even if the log index is the same.
+  // Makes the next begin() reset the work counters, even if the log index is the same. Called after
+  // speculative execution, whose work must not count against the limit of the real log entry.
   void end_entry() { entry_ = {}; }
   void add_steps(uint64_t steps) { steps_ += steps; }
 
@@ -82,9 +84,9 @@ class Keys {
   // value.
   void find(KeyHandle& handle, Stamp at);
   void open(KeyHandle& handle);
-  // Creates or replaces the key. Afterwards the handle still has the key's previous version and
-  // times, but its views and its table position are invalid. REQUIRES: `value` does not point into
-  // the table.
+  // Creates or replaces the key. Afterwards `handle` still has the key's previous version and
+  // timestamps, but `handle.place` and the string_views into the old record are invalid.
+  // REQUIRES: `value` does not point into the table.
   void write(KeyHandle& handle, std::string_view value, Stamp expires,
              redis::Type type = redis::Type::kString, Stamp fields_expire = Stamp::never());
   // Removes the key, and resets the handle to that of a missing key. With `keeps_rows`, the
@@ -95,8 +97,8 @@ class Keys {
   // Writes the record of a rate limit bucket or a fencing token, and moves its expiry time from
   // `before` to `after`. `before` is never() for a new record.
   void put_expiring(const Table::Place& place, std::string_view record, Stamp before, Stamp after);
-  // Removes the record with this table key: a key, a rate limit bucket, a fencing token or an index
-  // record. If the record is a key, expired or not, its removal is logged as a change of this
+  // Removes any record from the table: a user's key, a rate limit bucket, a fencing token or an
+  // index record. The removal of a user's key, even an expired one, is added to the change log as
   // `kind`. REQUIRES: the record exists, and `table_key` does not point into the table.
   void erase(std::string_view table_key, Change::Kind kind);
   // Removes the record that expires first. REQUIRES: next_expiry() is not never().
@@ -107,9 +109,9 @@ class Keys {
     }
   }
 
-  // Updates the in-memory data that is derived from the table, such as the expiry queue and the
-  // sizes of keyspaces, for a record that is added (`sign` is 1) or removed (-1). Restoring a
-  // snapshot and Undo use it. Returns false if the record is malformed.
+  // Updates the derived in-memory data, such as the expiry queue and the sizes of keyspaces, when a
+  // table record is added (`sign` is 1) or removed (-1). Called while a snapshot is restored, and
+  // when Undo rolls back changes. Returns false if the record is malformed.
   [[nodiscard]] bool derive(std::string_view key, std::string_view record, int64_t sign);
   // Clears all in-memory data that is derived from the table, before a snapshot is restored.
   void clear();

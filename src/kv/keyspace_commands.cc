@@ -22,7 +22,7 @@ Answer KeyspaceCommands::run(const SetKeyspace& command, const ApplyContext&) {
   return store_settings(command.keyspace, record, command.revision);
 }
 
-// The new threshold only applies to later writes. Existing values are not recompressed.
+// The new compression threshold only applies to later writes. Existing values are not recompressed.
 Answer KeyspaceCommands::run(const SetCompression& command, const ApplyContext&) {
   RETURN_IF_ERROR(spaces_.check_lives(command.keyspace));
   SpaceRecord record = spaces_.record(command.keyspace);
@@ -50,8 +50,8 @@ Answer KeyspaceCommands::run(const DropKeyspace& command, const ApplyContext&) {
   }
   record.fate = SpaceRecord::Fate::kIsRemoved;
   spaces_.put(command.keyspace, record);
-  // The background cleanup of the dropped keyspace also erases all its Redis databases and their
-  // indexes, so cancel any separate index work for them.
+  // Cancel the pending index and cleanup work of the keyspace's Redis databases. The background
+  // cleanup of the whole keyspace will erase those databases and their indexes anyway.
   for (redis::Db db = 0; db < redis::kDatabases; ++db) {
     indexes_.drop_all(keyspace_of(command.keyspace, db));
     needs_cleanup_.erase(keyspace_of(command.keyspace, db));
@@ -132,7 +132,7 @@ bool KeyspaceCommands::clear_database(KeyspaceId keyspace, uint64_t& left) {
   return true;
 }
 
-// Returns true if all databases of the keyspace are empty.
+// Erases up to `left` records of a dropped keyspace. Returns true once the cleanup is complete.
 bool KeyspaceCommands::clean_up_dropped(KeyspaceId keyspace, uint64_t& left) {
   for (redis::Db db = 0; db < redis::kDatabases; ++db) {
     if (!clear_database(keyspace_of(keyspace, db), left)) {

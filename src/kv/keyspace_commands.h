@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // KeyspaceCommands: changes the settings and indexes of keyspaces, and drops keyspaces. Long work
-// is done incrementally by Cleanup commands, which the leader proposes until none is left. Undo
-// cannot roll back any of these commands.
+// is done incrementally by Cleanup commands, which the leader proposes until the work is finished.
+// The class Undo cannot roll back any command in this file. Invariant:
 //
 //   1. needs_cleanup_ has exactly the keyspaces that are being removed or have unfinished index
 //      work.

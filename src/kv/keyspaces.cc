@@ -26,7 +26,7 @@ Status has_region(const std::string& name) {
 Status is_database(const std::string& name) {
   return Status(Code::kInvalidArgument,
                 "'" + name + "' is a database of the keyspace '" + parent_name(name) +
-                    "': it exists as long as that keyspace, and shares its settings");
+                    "': it cannot be created, changed or dropped separately from that keyspace");
 }
 
 bool is_default(std::string_view name) { return name == kDefaultKeyspace; }

@@ -46,10 +46,9 @@ inline constexpr std::string_view kDefaultKeyspace = Caller::kDefaultScopeName;
 [[nodiscard]] std::string parent_name(std::string_view name);
 
 struct KeyspaceSettings {
-  // The progress of a change. A client first stores new settings in the catalogue as kSettling,
-  // then sends them to the data groups, and then marks them kReady. That client may crash in
-  // between, so any other client that finds kSettling or kDropping may complete the remaining
-  // steps.
+  // Says how far the creation, change or removal of the keyspace has got. New settings are stored
+  // in the catalogue as kSettling, then sent to the data groups, and then marked kReady. A crash
+  // can interrupt these steps, so any client that finds kSettling or kDropping may complete them.
   enum class Stage : uint8_t { kSettling = 0, kReady = 1, kDropping = 2 };
   Stage stage = Stage::kSettling;
   uint64_t revision = 1;  // grows with each change

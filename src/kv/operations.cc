@@ -103,8 +103,8 @@ class MapReader {
   uint64_t count() { return static_cast<uint64_t>(integer()); }
   Revision revision() { return Revision(count()); }
   Stamp stamp() { return Stamp::from_micros(integer()); }
-  // Reads the next values as the fields of a key, in the order of write_whole_key() in
-  // redis/plain/kv.cc.
+  // Reads a key's value and metadata from the next map entries. The order of the fields must match
+  // write_whole_key() in redis/plain/kv.cc.
   Item item() {
     return {.value = next_value().text,
             .version = count(),
@@ -143,8 +143,8 @@ Operations::Operations(const Request& request) {
         add(verb);
       },
       request);
-  // Only a request on several keys runs as a transaction. A single command is atomic anyway, and
-  // its error message should not say that a transaction was undone.
+  // A request on several keys runs as a transaction. A request on one key is atomic without one,
+  // and as a transaction it would fail with a confusing message about a rollback.
   if (decoder_.shape_ != Decoder::Shape::kOneKey) {
     run_.kind = Run::Kind::kAtomic;
   }
@@ -231,7 +231,8 @@ RequestAnswer Operations::Decoder::decode(const Ran& ran) const {
   return std::visit([](const auto& answer) { return RequestAnswer(answer); }, done.answers.front());
 }
 
-// This relies on the initializers of a braced list being evaluated from left to right.
+// Each call on `map` consumes the next value of the reply. Several calls in one braced list are
+// safe, because C++ evaluates them from left to right.
 OpAnswer Operations::Decoder::decode_reply(Kind kind, std::string_view reply) {
   if (reply.starts_with('-')) {
     return redis::parse_error(reply.substr(1, reply.find('\r') - 1));

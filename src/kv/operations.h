@@ -20,8 +20,9 @@ namespace quorate::kv {
 // state machine can execute.
 class Operations {
  public:
-  // Converts the Redis replies in the Run's answer to the typed answer of the request. A Decoder
-  // does not refer to the request, so a copy can be kept until the answer arrives.
+  // Converts the replies of the Redis commands to the typed answer of the original request. A
+  // Decoder has no pointers into the request, so the caller can copy it and use it after the
+  // request is gone.
   class Decoder {
    public:
     // The result points into `ran`.
@@ -45,7 +46,7 @@ class Operations {
   Operations(const Operations&) = delete;
   Operations& operator=(const Operations&) = delete;
 
-  // The Run points into this object.
+  // Returns the batch of Redis commands for the request. It is valid only while this object lives.
   [[nodiscard]] const Run& run() const { return run_; }
   [[nodiscard]] const Decoder& decoder() const { return decoder_; }
 

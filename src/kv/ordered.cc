@@ -29,7 +29,8 @@ struct Number {
   int64_t exponent = 0;  // 0.DDD * 10^exponent
 };
 
-// Returns false if the exponent is out of range. REQUIRES: `text` is a JSON number.
+// Splits `text` into sign, digits and exponent. Returns false if the exponent is out of range.
+// REQUIRES: `text` is a JSON number.
 bool take_apart(std::string_view text, Number& number) {
   number.is_negative = text.front() == '-';
   text.remove_prefix(number.is_negative ? 1 : 0);

@@ -19,8 +19,8 @@ constexpr size_t kLastMatchBefore = 12;
 constexpr size_t kInToken = 15;  // counts from this value up continue in extra bytes
 constexpr unsigned kTableBitsMin = 8;
 constexpr unsigned kTableBitsMax = 13;
-// After every 2^kSkipShift bytes without a match, the search advances one byte further per attempt.
-// That skips incompressible data quickly.
+// The search for matches increases its step size by one for every 2^kSkipShift bytes without a
+// match. That skips incompressible data quickly.
 constexpr unsigned kSkipShift = 6;
 
 uint32_t word_at(std::string_view bytes, size_t at) {
@@ -146,8 +146,9 @@ class Decoder {
     return byte;
   }
 
-  // Completes a literal count or match length. In LZ4, the value 15 means that further bytes
-  // follow, which are added to it. Reading stops early if the sum exceeds the size of the output.
+  // Reads the rest of a literal count or match length, given its 4-bit field `count`. In LZ4, the
+  // value 15 means that further bytes follow and must be added. Reading stops early if the sum
+  // exceeds the size of the output.
   size_t read_more(size_t count) {
     if (count < kInToken) {
       return count;

@@ -9,8 +9,9 @@
 //   sequence = token u8 (literal count << 4 | match length - 4), [more of the count], literals,
 //              distance u16 (1 .. 65,535), [more of the length]
 //
-// A count of 15 continues in extra bytes, which are added to it, until one is below 255. The last
-// five bytes are literals, and no match begins in the last twelve.
+// If a 4-bit field of the token is 15, extra bytes follow and are added to its value. The first
+// byte below 255 is the last extra byte. The last five bytes of the input are always literals, and
+// no match begins in the last twelve.
 #pragma once
 
 #include <cstddef>

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// The result types of the key-value state machine for keys (Item), changes, usage statistics and
-// secondary indexes. answers.h has the remaining ones.
+// The structs in which the key-value state machine returns keys (Item), changes, usage statistics
+// and secondary indexes. Its other result types are in answers.h.
 #pragma once
 
 #include <array>
@@ -176,8 +176,8 @@ struct IndexList {  // the answer to indexes
     bool unique = false;
     IndexStage stage = IndexStage::kBuilding;
     uint64_t entries = 0;
-    // During the build, the last key that was indexed. After a failure, a key with a duplicate
-    // value.
+    // While the index is being built, this is the last key that was indexed. If the build has
+    // failed, it is a key whose value violates the unique constraint.
     std::string_view cursor = {};
     static void fields(auto& self, auto& io) {
       io("name", self.name);

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// Declares the read-only requests of the key-value state machine, and the limits and help texts
-// (Rule) of fields that writes use too. verb/rules.h explains such declarations.
+// Declares the read-only requests of the key-value state machine. This file also has the Rules
+// (limits and help texts) for the fields that reads and writes share. verb/rules.h explains such
+// declarations.
 #pragma once
 
 #include <algorithm>
@@ -129,7 +130,7 @@ struct Scan {
       .text = "List keys in order, by prefix or by range (end is exclusive).",
       .rights = rights::kRead,
       .http = "POST /v1/kv:scan",
-      .details = "Each response is one page. To get the next page, pass on its 'resume' value."};
+      .details = "Each response is one page. Send its 'resume' value to get the next page."};
   // Limits a page for HTTP clients to 1 MiB, because encoding a larger one as JSON would block the
   // event loop. A page always has at least one item.
   static constexpr Rule kPageBytes = {.preset = 1 << 20, .internal = true};
@@ -139,8 +140,8 @@ struct Scan {
   bool with_values = true;
   uint64_t limit = 0;      // the maximum number of keys; 0 means the largest page
   uint64_t bytes_max = 0;  // the maximum size of the page; 0 means the largest page
-  // If nonzero, this is a random seed: the answer has one key of the range, chosen uniformly, and
-  // cannot be resumed.
+  // If nonzero, the scan returns a single key of the range, chosen uniformly at random with this
+  // seed. Such a scan has no next page.
   uint64_t random = 0;
   void need(auto& needs) const { needs.range(rights::kRead, keyspace, range.begin, range.end); }
   static void fields(auto& self, auto& io) {
@@ -159,7 +160,7 @@ struct Scan {
 // empty result means that there is no upper bound.
 [[nodiscard]] std::string prefix_end(std::string_view prefix);
 
-// Reads the changes of keys whose revision is greater than `after`, oldest first.
+// Reads the key changes that happened after the revision `after`, oldest first.
 struct Changes {
   using Answer = ChangeList;
   static constexpr Verb kVerb = {"watch", "List the changes of keys.", rights::kRead};
@@ -193,9 +194,9 @@ struct Stats {
   bool operator==(const Stats&) const = default;
 };
 
-// Reads the key changes (without values) and Pub/Sub messages of a group after a revision, in order
-// and for all keyspaces. A node without a replica of the group sends this query to serve its
-// subscribers, its blocked clients and CLIENT TRACKING.
+// Reads a group's key changes (without values) and Pub/Sub messages after the revision `after`. The
+// result is in revision order and covers all keyspaces. A node that has no replica of the group
+// uses this query for Pub/Sub, blocking commands and CLIENT TRACKING.
 struct Trail {
   using Answer = Trailed;
   Revision after = {};

@@ -75,9 +75,9 @@ inline constexpr uint64_t kNominalOverheadBytes = 64;
 [[nodiscard]] inline uint64_t nominal_bytes(const Table& table) {
   return table.bytes() + table.size() * kNominalOverheadBytes;
 }
-// The maximum nominal size of one group's table. It is high enough that a table can always use more
-// than 32 GiB of real memory, even if its records are tiny. It is low enough that the table needs
-// less than half of the chunks that its allocator (state/slab.h) can address.
+// The limit on nominal_bytes() of one group's table. The nominal size overestimates tiny records,
+// but even they can fill more than 32 GiB of real memory within this limit. At the limit, a table
+// uses less than half of the chunks that its allocator (state/slab.h) can address.
 inline constexpr uint64_t kNominalBytesMax = uint64_t{96} * 1024 * 1024 * 1024;
 
 // The key of a record in the table: a prefix for the keyspace and the kind of record, and then the
@@ -102,8 +102,8 @@ class TableKey {
   [[nodiscard]] std::string_view prefix() const { return {bytes_, prefix_bytes_}; }
 
  private:
-  // The longest name in a table key. It is one byte more than the longest client key, because the
-  // bound of a range may be such a key plus "\0".
+  // The maximum size of the part after the prefix. It is one byte more than the longest client key,
+  // because the bound of a range may be such a key plus "\0".
   static constexpr size_t kNameBytesMax = limits::kKeyBytesMax + 1;
   static constexpr size_t kPrefixBytesMax = 5;
   size_t size_ = 0;
@@ -111,8 +111,8 @@ class TableKey {
   char bytes_[kNameBytesMax + kPrefixBytesMax];
 };
 
-// The maximum number of bytes that precede the key in the name of an index entry: a marker byte,
-// the index number and the indexed value.
+// The record name of an index entry consists of a marker byte, the index number, the indexed value
+// and the client's key. This is the maximum size of the first three parts together.
 inline constexpr size_t kEntryOverheadBytesMax = 1 + sizeof(uint16_t) + limits::kKvIndexedBytesMax;
 
 struct TableKeyParts {
@@ -168,8 +168,8 @@ class KeyHeader {
     append(value_bytes);
   }
 
-  // Stores the earliest expiry time of a hash's fields; never() stores nothing. REQUIRES: if a time
-  // is stored, the value is not compressed.
+  // Stores the earliest expiry time of a hash's fields. Does nothing if `earliest` is never().
+  // REQUIRES: for a compressed value, `earliest` must be never().
   void set_fields_expire(Stamp earliest) {
     if (earliest != Stamp::never()) {
       bytes_[0] = static_cast<char>(bytes_[0] | kHasFieldTtls);
@@ -258,7 +258,7 @@ struct KeyRecord {
   return is_valid && is_head && !record.is_packed && item.type <= redis::Type::kStream;
 }
 
-// REQUIRES: `bytes` consist of a KeyHeader and a value.
+// Decodes the record of a client's key. REQUIRES: `bytes` is a KeyHeader followed by a value.
 [[nodiscard]] inline KeyRecord key_record_of(std::string_view bytes) {
   KeyRecord record;
   const bool is_record = parse_key_record(bytes, record);
@@ -392,7 +392,7 @@ inline constexpr uint8_t kSaysCompression = 4;
 }
 
 // The definition of a secondary index. While the index is built, `cursor` is the last key that was
-// processed. If a unique index has failed, `cursor` is the key whose value was a duplicate.
+// processed. If building a unique index failed on a duplicate value, `cursor` is that value's key.
 struct IndexRecord {
   uint16_t number = 0;
   IndexStage stage = IndexStage::kBuilding;
@@ -449,7 +449,8 @@ struct EntryName {
   std::string_view place = {};  // encoded value, then key
 };
 
-// Parses the name of a record of kind kIndex. Returns false if it is not an index entry.
+// Parses an entry of a secondary index. `name` is the table key of a kIndex record, without its
+// prefix. Returns false if the record is not an entry, for example if it is an index definition.
 [[nodiscard]] inline bool parse_entry(std::string_view name, EntryName& entry) {
   constexpr size_t kBegin = 1 + sizeof(uint16_t);
   if (name.size() <= kBegin || name.front() != kEntry) {

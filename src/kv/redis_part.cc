@@ -24,16 +24,17 @@ namespace {
 // node then sends the remaining commands in a new batch.
 constexpr size_t kPipelineReplyBytes = 1024 * 1024;
 // When the leader runs a script or another speculative command, it records the writes and replies,
-// and proposes them as a single command. This is their maximum total size, so that they fit.
+// and proposes them as a single command. This limit on their total size keeps that command below
+// the maximum size of a request.
 constexpr size_t kSpeculationBytesMax = limits::kRequestBytesMax - 256 * 1024;
 // A buffer that has grown beyond this is not kept for the next command.
 constexpr size_t kKeptBufferBytes = 2 * kPipelineReplyBytes;
 // A batch of pipelined commands also stops early once it has done as much work as copying this many
 // bytes. The remaining commands need a new request, which an overloaded node can reject.
 constexpr uint64_t kPipelineWorkBytes = limits::kValueBytesMax;
-// These keep one log entry from taking much longer than a single command may. A batch of pipelined
-// commands stops early once it has used 1/64 of a command's work limit (Budget::steps). Once a
-// whole log entry has used 1/16 of that limit, its remaining batches are rejected as overloaded.
+// These two divisors limit how long it takes to apply one log entry. A batch of pipelined commands
+// stops early once it has used 1/64 of a command's work limit (Budget::steps). Once a whole log
+// entry has used 1/16 of that limit, its remaining batches are rejected as overloaded.
 constexpr uint64_t kPipelineStepsDivisor = 64;
 constexpr uint64_t kEntryStepsDivisor = 16;
 // The cost of one change to the table, in steps of redis::Budget. It includes the cost of a
@@ -66,8 +67,9 @@ bool can_be_undone(const Command& command) {
 
 Answer answer_of(Result<Ran> ran) { return ran.ok() ? Answer(std::move(*ran)) : ran.status(); }
 
-// Wraps the node's Yielder during speculative execution. It also stops a script as soon as the
-// writes recorded for it (`effects`) no longer fit into one command of the log.
+// Stops a speculatively executed script as soon as its recorded writes (`effects`) are too large
+// for one Raft proposal. Each call is first passed on to `outer`, which lets the event loop run
+// during a long script.
 class SpeculationYielder final : public Yielder {
  public:
   SpeculationYielder(Yielder* outer, const std::string& effects)
@@ -104,8 +106,8 @@ bool may_have_come_and_gone(const Run& run, const History& history) {
   bool is_found = false;
   history.visit(first, [&](const History::Entry& entry) {
     const auto watched = absent.find({entry.keyspace, entry.change.key});
-    // The expiry of the key does not count as a change. The key may have been past its TTL, and so
-    // reported as missing, when it was watched.
+    // Ignore expirations. A key that was past its TTL at the time of WATCH already counted as
+    // missing, so its later removal is not a change.
     const Change::Kind kind = entry.change.kind;
     is_found = (kind == Change::Kind::kPut || kind == Change::Kind::kDelete) &&
                watched != absent.end() && entry.change.revision > watched->second;
@@ -201,8 +203,8 @@ Answer RedisPart::run(const Run& command, const ApplyContext& context) {
     session.interpreter = interpreter_.get();
     session.effects = &effects_;
   }
-  // store.commit() checks the quota. For a transaction, it does so once at the end. In a pipeline,
-  // each command commits on its own, so only an undo savepoint is needed here.
+  // A transaction uses store.begin(), so that the quota is checked once, at its commit. Pipelined
+  // commands each check the quota themselves, so they only need a savepoint for a rollback.
   if (is_atomic) {
     store.begin();
   } else {
@@ -261,9 +263,9 @@ bool RedisPart::conditions_hold(const Run& run, Stamp now) const {
          std::all_of(run.compares.begin(), run.compares.end(), holds);
 }
 
-// The change history differs between replicas, so it must not affect a replicated write. WATCH
-// therefore only consults it if this replica alone runs the commands: in a read, or in speculative
-// execution on the leader.
+// Runs the commands of `run`. The WATCH check may use the change history only in a read or in
+// speculative execution on the leader. The history differs between replicas, so it must not affect
+// a write that every replica executes.
 Result<Ran> RedisPart::perform(const Run& run, redis::Session& session) {
   reuse(replies_);
   redis::Reply reply(replies_, run.is_resp3 ? 3 : 2, limits::kRedisReplyBytesMax);
@@ -330,7 +332,7 @@ Result<Ran> RedisPart::perform(const Run& run, redis::Session& session) {
   ran.revision = log_.revision();
   ran.replies = replies_;
   ran.has_unacked_pop = has_unacked_pop_;
-  // Older releases (level 0) report no hits or misses for a write, and all replicas must agree.
+  // At format level 0, a write reports no hits or misses, to match replicas on older releases.
   ran.lookups = session.store == nullptr || run.level > 0 ? session.lookups : redis::Lookups();
   return ran;
 }
@@ -346,8 +348,8 @@ void RedisPart::describe_wait(const redis::Blocked& blocked, Ran& ran) {
 }
 
 // Runs the Redis command in words_. During speculative execution, the command's writes and its
-// reply must fit into the log. Their size is only known afterwards, so the command is undone if
-// they turn out too large.
+// reply must stay within the size limit of a Raft proposal. Their size is only known afterwards, so
+// the command is undone if they turn out too large.
 redis::Outcome RedisPart::step(redis::Session& session, redis::Reply& reply) {
   if (session.effects == nullptr) {
     return redis::execute(session, words_, reply);
@@ -469,8 +471,8 @@ redis::Key RedisStore::find(redis::Address at, bool with_value) const {
   return key;
 }
 
-// Returns UINT8_MAX only if the key is missing or has expired. The lookup does not count as an
-// access for LRU or LFU.
+// Returns the key's LFU counter, capped at UINT8_MAX - 1. Returns UINT8_MAX if the key is missing
+// or has expired. The lookup does not count as an access for LRU or LFU.
 uint8_t RedisStore::frequency_of(redis::Address at) const {
   const TableKey key(keyspace_of(parent_, at.db), RecordKind::kKey, at.key);
   if (!live_record(keys_.table(), key, now_).item.found()) {
@@ -592,7 +594,7 @@ Status RedisStore::check_growth() const {
   if (const bool has_more_keys = used.keys > used_before_.keys; has_more_keys || bytes > 0) {
     RETURN_IF_ERROR(keys_.spaces().check_room(parent_, has_more_keys ? 1 : 0, bytes, true));
   }
-  // Pops, XREADGROUP and EXPIRE add a little data, but must still succeed when the group has
+  // Pops, XREADGROUP and EXPIRE add a little data, but must still succeed when the Raft group has
   // reached its size limit. So they may exceed that limit by 1/16.
   const uint64_t bytes_max = kNominalBytesMax + (drains ? kNominalBytesMax / 16 : 0);
   if (nominal_bytes(keys_.table()) > std::max(nominal_bytes_before_, bytes_max)) {

@@ -14,8 +14,8 @@
 //   1. A transaction has one budget for all its commands. In a pipeline, each command has its own.
 //      A transaction or command that exceeds its budget is rolled back.
 //   2. A pipeline stops early once it has used a small fraction of a budget. Likewise, once a log
-//      entry has used a small fraction, its remaining batches are rejected as overloaded. So
-//      applying one entry costs little more than one budget.
+//      entry has used a small fraction of a budget, its remaining batches fail with an overload
+//      error. So applying one entry costs little more than one budget.
 //   3. A script's recorded writes are replayed without a budget, because the leader has already
 //      enforced one when it ran the script.
 #pragma once
@@ -115,12 +115,13 @@ class RedisPart final : private Keys::Publisher {
   std::unique_ptr<redis::Interpreter> interpreter_;
 
   Yielder* yielder_ = nullptr;  // lets the current command pause; may be null
-  // True if the current Run has popped an element that is put back unless the pop is acknowledged.
+  // True if the current batch of commands has popped an element provisionally: the element is put
+  // back unless the pop is acknowledged.
   bool has_unacked_pop_ = false;
   std::vector<std::string_view> words_;
   std::string replies_;
   std::string again_;
-  // The write commands that the leader has recorded while it runs a script speculatively. The log
+  // The write commands that a script has issued while the leader ran it speculatively. The log
   // stores these commands instead of the script.
   std::string effects_;
   uint64_t digest_ = 0;  // the digest of the state before that script
@@ -169,8 +170,8 @@ class RedisStore final : public redis::Store {
     return run_ != nullptr && (keys_.spaces().has_any_quota() || run_->growth != Run::Growth::kAny);
   }
   [[nodiscard]] Status check_growth() const;
-  // The running totals of work and of table memory. Only the difference between two calls is
-  // meaningful.
+  // Return an estimate of the work done so far, and the table's memory usage. To get the cost of a
+  // command, call them before and after it, and take the difference.
   [[nodiscard]] uint64_t work() const;
   [[nodiscard]] uint64_t table_memory_bytes() const;
 

@@ -26,16 +26,15 @@ struct Run {
   using Answer = Ran;
   static constexpr Verb kInternal = {.name = {}, .text = {}, .version = 1, .levels = {0, 1}};
   enum class Kind : uint8_t {
-    // Independent commands. The group may stop after any of them if the replies or the work have
-    // become large, but always runs the first.
+    // Independent commands. The group always runs the first command. It may stop before any later
+    // command if the replies have grown too large or the batch has done too much work.
     kPipeline = 0,
     kAtomic = 1,
     kBlocking = 2,  // one command, which may block its client
     kEffects = 3,   // the writes that the leader recorded while it ran a script
   };
-  // Says whether a script or other speculative command may add data. That depends on the free
-  // memory of the node that the client is connected to, so that node sets this value in the
-  // request.
+  // Says whether a command that only the leader executes, such as a script, may add data. The node
+  // that the client is connected to chooses the value, based on its own free memory.
   enum class Growth : uint8_t {
     kAny = 0,
     kNone = 1,
@@ -56,9 +55,9 @@ struct Run {
     }
     bool operator==(const Watched&) const = default;
   };
-  // If true, only the leader executes the commands, and the log gets the resulting writes instead
-  // (a Run of kind kEffects). Set for commands with the flag kSpeculative, such as EVAL, and for
-  // reads that were too long to run as a query.
+  // If true, only the leader executes the commands. It replicates the resulting writes (as a Run of
+  // kind kEffects), not the commands. Set for commands with the flag kSpeculative, such as EVAL,
+  // and for reads that were too long to run as a query.
   bool is_speculative = false;
   Kind kind = Kind::kPipeline;
   KeyspaceId keyspace = {};
@@ -81,9 +80,10 @@ struct Run {
   // popped element back, in case the reply is lost. It keeps that record until it applies a Release
   // with this id, or the connection's next pop.
   std::string_view pop_id = {};
-  // These fields are only used with kEffects. They hold the state's digest and the timestamp with
-  // which the leader ran the script, and the encoded answer for the client. A replica only applies
-  // the recorded writes if the digest and the timestamp still match.
+  // The next three fields are only used with kEffects, which replicates the writes of a script that
+  // the leader has run. `digest` and `at` are the state digest and the timestamp that the script
+  // ran with. A replica applies the writes only if both still match. `answer` is the encoded
+  // response for the client.
   uint64_t digest = 0;
   Stamp at = {};
   std::string_view answer = {};
@@ -93,8 +93,9 @@ struct Run {
   bool is_clock_skewed = false;  // set by Api::run(); see redis::Session::is_clock_skewed
 
   [[nodiscard]] FieldError error() const;
-  // Fails with kCorrupted if this release does not know the level, or one of the commands at that
-  // level. A replica halts at such a Run, so a node must never propose one.
+  // Checks that this release supports the format level `level`, and that all commands exist at that
+  // level. Returns kCorrupted if not. A Run that fails this check halts a replica, so a node must
+  // never propose it.
   [[nodiscard]] Status check_known() const;
   [[nodiscard]] bool may_grow() const;
   // True if one of the commands adds a little data but is still allowed at the memory limit, such
@@ -193,15 +194,16 @@ struct Evict {
 // proposes this command. If several nodes do, the lowest target applies.
 struct Shrink {
   using Answer = Settled;
-  // The leader proposes a Shrink with this value to remove a target that has expired.
+  // A `target` that requests no eviction. The leader proposes it to clear the target of an earlier
+  // Shrink once that target has expired.
   static constexpr uint64_t kNoTarget = UINT64_MAX;
   uint64_t target = 0;
   static void fields(auto& self, auto& io) { io("target", self.target); }
   bool operator==(const Shrink&) const = default;
 };
 
-// A Run that is sent as a query only reads. It stops before the first command that needs to write,
-// and says so in Ran::end.
+// When a Run is sent as a query, it cannot write. Execution stops before the first Redis command
+// that needs to write, and the answer reports that in Ran::end.
 using Query = std::variant<Get, GetMany, Scan, Changes, Stats, Find, Indexes, Run, Trail, Listen>;
 
 }  // namespace quorate::kv

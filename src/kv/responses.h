@@ -18,7 +18,7 @@ namespace quorate::kv {
 
 inline constexpr Rule kUnlessEmpty = {.omit_default = true};
 
-// The parts of a request that are needed to build the response, but are not in the answer.
+// The request's parameters that are needed to turn the state machine's result into a response.
 struct Wanted {
   bool with_values = true;
   std::vector<std::string> keys = {};
@@ -94,8 +94,8 @@ struct DeleteResponse {
   }
 };
 
-// The response of a batch. It has no revision, because the keys may live in several groups, and
-// each group has revisions of its own.
+// The response to a request with many keys. It has no revision, because the keys may be in several
+// Raft groups, and each group numbers its revisions separately.
 struct CountResponse {
   uint64_t count = 0;
   [[nodiscard]] static CountResponse of(const auto& answer, const Wanted&) {
@@ -189,7 +189,8 @@ template <class V>
   return wanted;
 }
 
-// Builds the response for a client. It points into both arguments, which must outlive it.
+// Builds the response for a client. `answer` and `wanted` must outlive the response, which points
+// into them.
 template <class V>
 [[nodiscard]] ResponseOf<V> response_of(const typename V::Answer& answer, const Wanted& wanted) {
   if constexpr (std::same_as<ResponseOf<V>, typename V::Answer>) {

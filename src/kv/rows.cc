@@ -17,8 +17,7 @@ constexpr char kUnackedPopPrefix[] = {static_cast<char>(RecordKind::kChore), 'h'
 // Deleting a collection erases this many of its records at once. The rest are erased in the
 // background.
 constexpr uint64_t kRowsErasedAtOnce = 16;
-// The id of a blocking pop begins with this many bytes that identify the connection. The number of
-// the pop follows.
+// The id of a blocking pop is a connection id of this many bytes, followed by the pop's number.
 constexpr size_t kConnectionBytes = 16;
 constexpr size_t kUseSlots = 1 << 20;
 // The parameters of the LFU counter, with Redis's defaults. A new key starts above zero, so that it
@@ -147,7 +146,7 @@ bool Rows::erase_rows(std::string_view prefix, uint64_t& left) {
     if (left == 0) {
       return false;
     }
-    // Erasing a row uses up one step of `left`, plus one step for each 8 KiB of its size.
+    // `left` is the remaining work budget. Erasing a row costs one step, plus one per 8 KiB.
     left -= std::min<uint64_t>(left, 1 + (first.key().size() + first.record().size()) / 8'192);
     erase(key.assign(first.key()));
   }
@@ -178,8 +177,8 @@ void Rows::add_unacked_pop(const UnackedPop& unacked) {
   put(unacked_pop_key(unacked.pop_id), record);
 }
 
-// Each connection has only one record, for its latest pop. Compare the full pop id, so that a late
-// call for an earlier pop does not erase that record.
+// Erases the record of an unacknowledged blocking pop. Only the latest pop of each connection is
+// recorded. The pop ids are compared, so that a late call cannot erase the record of a newer pop.
 bool Rows::remove_unacked_pop(std::string_view pop_id, std::string& record, UnackedPop& unacked) {
   const std::string key = unacked_pop_key(pop_id);
   record = table_.find(key).value_or("");
@@ -283,8 +282,8 @@ uint8_t Eviction::decayed_count(size_t slot, Stamp now) const {
   if (counts_.empty()) {
     return 0;
   }
-  // Clamp the idle time at zero: a read may have recorded a time slightly after this write's
-  // timestamp.
+  // Clamp the idle time at zero. `now` may be the timestamp of a write, and a read may already have
+  // stored a slightly later access time in used_at_.
   const auto idle = std::max(static_cast<int32_t>(tick_of(now) - used_at_[slot]), 0);
   const uint32_t minutes =
       (used_at_[slot] % kTicksPerMinute + static_cast<uint32_t>(idle)) / kTicksPerMinute;

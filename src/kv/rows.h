@@ -41,8 +41,9 @@ namespace quorate::kv {
 
 class Eviction {
  public:
-  // The table size that nodes over their memory limit have requested with Shrink commands. It
-  // applies until `end`. Sizes are counted as in nominal_bytes() (record.h).
+  // The size to which eviction must shrink the table. A node that exceeds its memory limit requests
+  // this size with a Shrink command. The goal expires at `end`. Sizes are counted as in
+  // nominal_bytes() (record.h).
   struct Goal {
     uint64_t target = 0;   // the leader evicts keys while the table is larger
     uint64_t ceiling = 0;  // above this size, writers must wait for the eviction
@@ -158,7 +159,8 @@ class Rows {
   void put(std::string_view key, std::string_view record) { put(table_.locate(key), record); }
   void erase(std::string_view key) { erase(table_.locate(key)); }
   void drop_prefix(const std::string& prefix, uint64_t at_once);
-  // Erases rows for at most `left` steps. Returns true if no row with the prefix remains.
+  // Erases rows with the prefix until the work budget `left` is used up. A row costs one step, plus
+  // one per 8 KiB. Returns true if no row with the prefix remains.
   [[nodiscard]] bool erase_rows(std::string_view prefix, uint64_t& left);
 
   Table& table_;

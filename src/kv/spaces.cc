@@ -89,9 +89,8 @@ bool Spaces::restore(KeyspaceId keyspace, std::string_view record) {
   return is_valid;
 }
 
-// This also updates has_any_quota_. It only scans all keyspaces for that purpose if this keyspace
-// has lost its quota. Scanning on every call would make restoring many keyspaces take quadratic
-// time.
+// Sets a keyspace's settings, and updates has_any_quota_. All keyspaces are scanned only when a
+// quota is removed. A scan on every call would make restoring many keyspaces take quadratic time.
 void Spaces::set_record(KeyspaceId keyspace, const SpaceRecord& record) {
   Space& space = spaces_[keyspace];
   const bool was_limited = is_limited(space.record);
@@ -156,9 +155,9 @@ Status Spaces::check_room(KeyspaceId keyspace, uint64_t keys, int64_t bytes, boo
     used.bytes += static_cast<int64_t>(grown);
   }
   // Eviction lags behind writes, so a keyspace with evictable keys may grow to twice its quota plus
-  // some slack. The usage is scaled down here to that effect. The exception is a write that alone
-  // fills the whole quota, since eviction cannot make room for it. (Without a byte quota, bytes_max
-  // is 0 and bytes_max - 1 wraps around, so the exception never applies.)
+  // some slack. To allow that, subtract the slack from the usage and halve the rest. A write that
+  // alone fills the quota gets no such allowance, since eviction cannot make room for it. (Without
+  // a byte quota, bytes_max - 1 wraps around, so no write counts as that large.)
   if (eviction_.may_evict(found->first, used.expiring) && grown <= quota.bytes_max - 1) {
     used.keys = std::max<int64_t>(used.keys - kEvictionLagKeys, 0) / 2;
     used.bytes = std::max<int64_t>(used.bytes - kEvictionLagBytes, 0) / 2;

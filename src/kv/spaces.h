@@ -5,7 +5,7 @@
 // Invariants:
 //   1. A keyspace has an entry here if and only if it has keys or stored settings (a SpaceRecord).
 //      All data in this class can be rebuilt from the table.
-//   2. The Redis databases 1 to 15 have no stored settings. They use those of their keyspace.
+//   2. Redis databases 1 to 15 (SELECT) store no settings. They use their parent keyspace's.
 #pragma once
 
 #include <cstdint>
@@ -64,20 +64,22 @@ class Spaces {
   [[nodiscard]] std::vector<KeyspaceId> being_removed() const;
   [[nodiscard]] bool has_any_quota() const { return has_any_quota_; }
   [[nodiscard]] bool has_quota(KeyspaceId keyspace) const;
-  // Checks that the keyspace is writable and has room for `keys` and `bytes` more. With
-  // `has_grown`, the growth is already included in its usage, and only the quota is checked.
+  // Checks that the keyspace was not dropped and can grow by `keys` keys and `bytes` bytes. Set
+  // `has_grown` if the keyspace's usage already includes this growth. That also skips the checks
+  // that the group is not full and that eviction keeps up.
   [[nodiscard]] Status check_room(KeyspaceId keyspace, uint64_t keys, int64_t bytes,
                                   bool has_grown = false) const;
   // The keys and bytes that count against the quota of a keyspace.
   [[nodiscard]] Amount against_quota(KeyspaceId keyspace) const;
-  // Checks that the keyspace has room for a new rate limit bucket. Buckets cannot be evicted or
-  // flushed, so they do not count against the byte quota for keys. They have a separate limit of
-  // the same size.
+  // Checks that the keyspace has room for a new rate limit bucket. The byte quota applies
+  // separately to buckets and to keys, because buckets cannot be evicted or flushed to make room
+  // for keys.
   [[nodiscard]] Status check_room_for_bucket(std::string_view table_key) const;
   [[nodiscard]] bool is_over_quota(KeyspaceId keyspace, const Amount& used) const;
-  // evictable_bytes() returns the size of the keys that the eviction policy may remove, in one
-  // keyspace or in all. key_bytes() returns the size of all keys. Both count a fixed overhead per
-  // key (see nominal_bytes()), but none for the elements of collections.
+  // evictable_bytes() returns the total size of the keys that the eviction policy may remove, in
+  // the keyspace `parent` or in all keyspaces. key_bytes() returns the total size of all keys. The
+  // sizes include a fixed overhead per key (see nominal_bytes()), but no overhead per collection
+  // element.
   [[nodiscard]] uint64_t evictable_bytes(KeyspaceId parent) const;
   [[nodiscard]] uint64_t evictable_bytes() const;
   [[nodiscard]] uint64_t key_bytes() const;
@@ -90,8 +92,8 @@ class Spaces {
   // Returns the total usage of all keyspaces.
   [[nodiscard]] Usage usage() const;
   void prefetch() const;
-  // `counted` is the usage that the caller has recounted from the table, for every keyspace that
-  // has keys or stored settings.
+  // Checks the tracked usage against `counted`. The caller computes `counted` from the table, for
+  // every keyspace that has keys or stored settings.
   void check_invariants(const std::map<KeyspaceId, Amount>& counted) const;
 
  private:

@@ -64,8 +64,8 @@ Answer State::run(const V& command, const ApplyContext& context) {
   } else if constexpr (std::is_same_v<V, RateLimit>) {
     return take_tokens(keys_, command, context.at);
   } else if constexpr (std::is_same_v<V, Run> || std::is_same_v<V, Release>) {
-    // These commands can yield to the event loop. Track their work in paused_work_, so that work(),
-    // which only measures blocking work, can leave it out.
+    // work() must count only work that blocks the event loop. These commands can yield to the loop,
+    // so their work is added to paused_work_, which work() leaves out.
     const uint64_t work = table_.work();
     Answer answer = redis_->run(command, context);
     paused_work_ += table_.work() - work;
@@ -162,13 +162,12 @@ Stamp State::next_due() const {
   return next == Stamp::never() ? next : std::min(next, kLatest);
 }
 
-// Chooses the next background command. Removing expired keys has the highest priority, because only
-// that work has a deadline. But in a busy cache some key has always just expired, so expiry may be
-// delayed a little in favour of eviction.
+// Chooses the next background command. Removing expired keys normally comes first, because only
+// that work has a deadline. But a group runs one background command at a time, so a steady stream
+// of expiring keys would starve all other work. Two exceptions prevent that:
 //
-// A group has only one background command in flight, so with strict priorities a steady stream of
-// expiring keys would starve all other work. Therefore half of the calls prefer work of a lower
-// priority. The microseconds of `now` serve as the random number for that choice.
+//   - Eviction may delay expiry by up to kExpiryDelayMax.
+//   - Half of the calls try other work first. The microseconds of `now` decide which calls.
 DueStep State::due_step(Stamp now, const Heard& heard) const {
   constexpr Duration kExpiryDelayMax = Duration::millis(50);
   const Stamp expiry = keys_.next_expiry();
@@ -273,9 +272,9 @@ size_t State::memory_bytes() const {
          redis_->memory_bytes();
 }
 
-// The histories of changes and of Pub/Sub messages are only counted up to their normal size limit.
-// A large command, such as an eviction, makes a history exceed that limit for a while, and this
-// must not trigger further evictions.
+// Returns the memory usage. The change history and the Pub/Sub history each count as at most
+// kKvHistoryBytesMax. A large eviction can briefly push a history above that size, and counting the
+// excess would trigger further evictions.
 State::Memory State::memory() const {
   const uint64_t records = record_memory_bytes();
   const uint64_t evictable = spaces_.evictable_bytes();

@@ -51,11 +51,11 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
  public:
   struct Options {
     size_t history_bytes_max = limits::kKvHistoryBytesMax;
-    // The maximum number of items that one background command processes when it builds or clears an
-    // index, or erases dropped data.
+    // The maximum number of items per background command. It applies to building an index, clearing
+    // an index, and erasing dropped data.
     uint64_t cleanup_items = limits::kExpireItemsMax;
-    // Creates the Lua interpreter, when this replica first runs a script as the leader. If null,
-    // scripts are rejected.
+    // The factory for the Lua interpreter. It is called when this replica first runs a script as
+    // the leader. Without a factory, scripts are rejected.
     std::unique_ptr<redis::Interpreter> (*make_interpreter)() = nullptr;
     redis::Budget budget = {};  // must be the same on all replicas
   };
@@ -85,14 +85,14 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   // REQUIRES: the query passed check().
   [[nodiscard]] Answer query(const Query& query, Stamp now) const;
   // Reads a key without the overhead of query(). The item's found() is false if the key does not
-  // exist. A compressed value is decompressed, and the result stays valid through at least the next
-  // call of get().
+  // exist. A compressed value is decompressed into a temporary buffer. That buffer survives the
+  // next call of get(), but later calls may free it.
   [[nodiscard]] Item get(KeyspaceId keyspace, std::string_view key, Stamp now) const {
     return queries_.get(keyspace, key, now);
   }
-  // Like get(), for reading several keys: it does not invalidate the values that earlier calls
-  // returned. They stay valid until the next get() or query(). The value is left out unless the
-  // query asks for it.
+  // Like get(), but keeps the items from earlier calls valid, so that several keys can be read
+  // together. The items stay valid until the next get() or query(). An item includes the key's
+  // value only if `query.with_value` is set.
   [[nodiscard]] Item get_more(const Get& query, Stamp now) const {
     return queries_.get_more(query, now);
   }
@@ -117,9 +117,9 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   [[nodiscard]] Stamp next_due() const;
   [[nodiscard]] DueStep due_step(Stamp now, const Heard& heard) const;
   [[nodiscard]] std::string due_command(Stamp now) const;
-  // The leader records the time of the last heartbeat for each "subject". In this service, a
-  // subject is the id of a node process that has Pub/Sub subscriptions. If `query` is a heartbeat
-  // from such a process, subjects() appends its id to `out`.
+  // If `query` is the heartbeat of a node process with Pub/Sub subscriptions, appends the id of
+  // that process to `out`. The leader records the time of the last heartbeat for each such id,
+  // which it calls a "subject".
   void subjects(const Query& query, std::vector<std::string>& out) const;
   [[nodiscard]] bool has_subject(std::string_view subject) const;
   // A counter that grows with each Pub/Sub message, and with each change that may unblock a waiting
@@ -159,7 +159,8 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   [[nodiscard]] bool begin(const ApplyContext& context);
   template <class V>
   Answer run(const V& command, const ApplyContext& context);
-  // The real memory of the table's records. It is roughly proportional to nominal_bytes().
+  // The memory that the table's records and expiry queues occupy on this replica. It is roughly
+  // proportional to the table's logical size, nominal_bytes().
   [[nodiscard]] uint64_t record_memory_bytes() const {
     return table_.used_bytes() + keys_.due().used_bytes() + keys_.fields_due().used_bytes();
   }
@@ -179,8 +180,8 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   KeyspaceCommands keyspace_commands_{keys_, log_, rows_, spaces_, indexes_};
   KeyQueries queries_{keys_};
   std::unique_ptr<RedisPart> redis_;
-  // The table lookups and cursor steps of commands that can yield to the event loop. work() leaves
-  // them out, because it only measures work that blocks the loop.
+  // The number of table lookups and cursor steps made by commands that can yield to the event loop.
+  // work() excludes this number, in order to measure only work that blocks the loop.
   uint64_t paused_work_ = 0;
   uint64_t cleanup_items_;  // not replicated: each command carries its own limit
 };

@@ -1,7 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Undo: rolls back a command, a transaction or a speculative execution. It restores the old records
-// of the table, and with them the in-memory data derived from the table, the revision and the
-// change history.
+// Undo: rolls back a command, a transaction or a speculative execution. It restores four things:
+// the table's records, the in-memory data derived from them, the revision, and the change history.
 //
 // Keyspace settings and index definitions cannot be rolled back, and must not change after begin().
 //
@@ -22,7 +21,8 @@ class Undo {
  public:
   Undo(Table& table, ChangeLog& log, Keys& keys) : table_(table), log_(log), keys_(keys) {}
 
-  // begin() sets a savepoint; end() keeps the changes since then. Savepoints may be nested.
+  // begin() sets a savepoint. end() removes the last savepoint and keeps the changes made since
+  // then. Savepoints may be nested.
   void begin();
   void end();
   // Rolls back to the last savepoint and removes it. Never yields if `yielder` is null.

@@ -163,8 +163,8 @@ uint64_t Watches::start(Spec spec, std::shared_ptr<Sink> sink) {
   return id;
 }
 
-// Asks a group for its current revision. The read is linearizable, so the watch starts after every
-// write that completed before it, and sees every later one.
+// Asks a group for its current revision, at which a new watch starts. The read is linearizable, so
+// that revision includes all writes that have already completed. The watch sees all later writes.
 void Watches::PrefixWatch::ask_where(size_t place) {
   api_.stats_of(sink_.positions_[place].group, {.keyspace = spec_.keyspace}, {},
                 [this, weak = weak_from_this(), place](const Result<Usage>& usage, const Origin&) {
@@ -230,8 +230,8 @@ Instant Watches::PrefixWatch::advance(size_t place, const LocalRead& here, Insta
     note_dropped(place);
     return Instant::never();
   }
-  // Ask the leader if this node has no replica, or if the local history no longer has these
-  // changes.
+  // Fetch the changes from the leader when they are not available locally: either this node has no
+  // replica, or the replica's history has been compacted past the watch's position.
   if (state == nullptr || state->history().begin() > after) {
     if (now < sources_[place].ask_at) {
       return sources_[place].ask_at;

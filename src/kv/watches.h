@@ -53,8 +53,8 @@ class Watches {
    public:
     // The watch is established: every change after the cursor will be delivered.
     virtual void on_start() = 0;
-    // Delivers one change. cursor() already points to it, so resuming there skips it. The views in
-    // `change` are only valid during the call.
+    // Delivers one change. cursor() has already advanced, so a watch that resumes from that cursor
+    // does not receive this change again. The views in `change` are only valid during the call.
     virtual void on_change(GroupId group, const Change& change) = 0;
     // Called after each page of changes, with the number that matched the watch. The cursor has
     // advanced to the end of the page, even if that number is 0.

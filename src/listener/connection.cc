@@ -23,8 +23,8 @@ constexpr size_t kPieceBytes = 256 * 1024;
 // An output buffer up to this capacity is kept for later responses. The limit is small, because
 // thousands of connections may be idle.
 constexpr size_t kKeptBytesMax = 16 * 1024;
-// Reserving this much forces a string's bytes onto the heap, instead of into the small-string
-// buffer. They then keep their address when the vector of pieces grows during a write.
+// The minimum capacity of an output buffer. It is too large for the small-string optimization, so
+// the bytes keep their address if the vector of buffers grows during a write.
 constexpr size_t kPieceBytesMin = 64;
 
 }  // namespace
@@ -170,9 +170,9 @@ void Connection::advance() {
       queue_up();
       return;
     }
-    // Stop accepting requests if the client has closed its side, or if the server is shutting down
-    // and no request has begun. An incomplete request at the end of the input can never be
-    // completed.
+    // Stop accepting requests once the client has closed its side, because a partial request can
+    // then never be completed. During a server shutdown, stop as soon as no request is partly
+    // received.
     const bool is_over =
         input_ended_ || (all_->is_draining() && input_bytes() == 0 && !is_within_request());
     if (is_over && can_take() && wants_input()) {

@@ -44,7 +44,7 @@ namespace quorate::listener {
 class Output {
  public:
   // Returns a string to which the caller may append output. The reference is valid until the next
-  // call.
+  // call on this Output.
   [[nodiscard]] std::string& end();
   // Appends `bytes` to the output, and leaves the argument empty. A long string is moved. A short
   // one is copied, so that the argument keeps its capacity for reuse.
@@ -90,8 +90,8 @@ class Connection : public std::enable_shared_from_this<Connection> {
   virtual ~Connection();
 
   // ---- for Connections ------------------------------------------------------------------------
-  // Begins the TLS handshake, if any, and then reads requests. With `refuse`, the client only gets
-  // an error that there are too many connections.
+  // Begins the TLS handshake, if any, and then reads requests. If `refuse` is true, no request is
+  // served, and the client gets a "too many connections" error.
   void start(bool refuse);
   void on_woken();
   void on_turn();
@@ -171,10 +171,10 @@ class Connection : public std::enable_shared_from_this<Connection> {
     return {input_.data() + input_begin_, input_bytes()};
   }
   void consume(size_t size) { input_begin_ += size; }
-  // True if the last read filled the buffer: there is probably more.
+  // True if the last read filled the buffer, so that the socket probably has more input.
   [[nodiscard]] bool was_filled() const { return filled_; }
-  // Hands the current request's reservation in the server's input budget to the caller. The memory
-  // then stays counted for as long as the request's handler keeps it.
+  // Returns the current request's reservation in the server's memory budget for input. The
+  // request's bytes count against that budget for as long as the caller keeps the reservation.
   [[nodiscard]] ByteShare take_input_share() { return std::move(input_share_); }
 
   [[nodiscard]] Output& output() { return output_; }
@@ -228,8 +228,8 @@ class Connection : public std::enable_shared_from_this<Connection> {
   const std::string peer_;
   const Instant since_;
   Instant used_at_;
-  // The deadline of the current wait. That is the TLS handshake, the lingering close, or a wait
-  // that the protocol has started.
+  // When the connection's current wait times out. Used for the TLS handshake, the lingering close,
+  // and timeouts that the protocol sets.
   Instant deadline_ = Instant::never();
   Instant write_deadline_ = Instant::never();
   Phase phase_ = Phase::kHandshake;

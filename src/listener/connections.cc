@@ -9,8 +9,8 @@
 namespace quorate::listener {
 namespace {
 
-// The number of queued connections that one handler of the event loop serves. A connection is
-// queued when it has more requests than it may start at once.
+// The maximum number of queued connections that one call of run_queue() serves. A connection waits
+// in the queue if its client has sent more requests than may be started at once.
 constexpr size_t kTurnsAtOnce = 8;
 
 // Returns how often each connection is checked for timeouts: every quarter of the shortest timeout,
@@ -154,8 +154,8 @@ void Connections::wake(std::shared_ptr<Connection> connection) {
   }
 }
 
-// A connection that runs here may wake other connections, or itself. Those are collected in a fresh
-// list, and run in a later call.
+// Runs the connections that have been woken. A connection that is woken during this call, even by
+// itself, runs in a later call.
 void Connections::run_woken() {
   ASSERT(running_.empty());
   running_.swap(woken_);

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Gate: authenticates a client's credentials and returns its Caller. All protocols use the same
-// Gate.
+// Gate: checks a client's credentials and returns a Caller, the client's identity and rights. All
+// protocols use the same Gate.
 //
 // If a listener has no gate, access control is off, and its requests carry no Caller.
 #pragma once
@@ -15,8 +15,8 @@
 namespace quorate::listener {
 
 struct Credentials {
-  // The user that Redis's one-argument AUTH logs in as. The argument is a token or this user's
-  // password.
+  // The user for the Redis command "AUTH secret", which names no user. The secret may be this
+  // user's password or a token.
   static constexpr std::string_view kDefaultUser = "default";
 
   std::string user;  // empty: `secret` is a token
@@ -30,13 +30,12 @@ class Gate {
   using Admitted = UniqueFunction<void(Result<CallerRef>)>;
   virtual ~Gate() = default;
 
-  // Returns kUnauthenticated if the credentials are invalid. Tokens are checked within the call; a
-  // password that was not seen before is checked by another thread. `peer` is "address:port", for
-  // the audit log.
+  // Checks the credentials, and calls `done` with the Caller, or with kUnauthenticated if they are
+  // invalid. A token is checked synchronously. A password that was not seen before is checked on
+  // another thread. `peer` is the client's "address:port", for the audit log.
   virtual void admit(const Credentials& credentials, std::string_view peer, Admitted done) = 0;
-  // Returns the name of the keyspace that a Redis connection enters when it logs in, or an empty
-  // string for the default keyspace. REQUIRES: admit() has just returned `caller` for these
-  // credentials.
+  // Returns the name of the keyspace that a Redis connection uses after login, or "" for the
+  // default keyspace. REQUIRES: admit() has just produced this Caller from these Credentials.
   [[nodiscard]] virtual std::string home_of(const Credentials&, const Caller&) { return {}; }
   // Returns an error if this node must not change the cluster's configuration at present.
   [[nodiscard]] virtual Status may_change() const { return {}; }

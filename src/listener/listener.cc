@@ -87,7 +87,7 @@ Result<tcp::endpoint> endpoint_of(const ListenOptions& options) {
   const asio::ip::address address = asio::ip::make_address(text, error);
   if (error) {
     return Status(Code::kInvalidArgument,
-                  "cannot listen on '" + options.address + "': give a numeric address");
+                  "cannot listen on '" + options.address + "': it must be an IP address");
   }
   return tcp::endpoint(address, options.port);
 }

@@ -68,7 +68,7 @@ struct ListenOptions {
   bool is_shared = false;
 };
 
-// Fails if any socket is listening at that address, even one that would allow sharing the port.
+// Checks that no socket listens at the address in `options`, not even one with SO_REUSEPORT.
 [[nodiscard]] Status check_free(const ListenOptions& options);
 
 class Listener {
@@ -94,9 +94,10 @@ class Listener {
   std::shared_ptr<State> state_;
 };
 
-// The event loop on which a server runs its deferred work and its timeout checks. It is normally an
-// Asio io_context, where that work is queued among the handlers of the sockets. In the simulator it
-// is an env::Timer; the server then has no sockets, and only serves the streams that it is given.
+// The event loop on which a server runs its deferred work and its timeout checks. Normally this
+// class wraps the Asio io_context that also handles the server's sockets. In the simulator it wraps
+// an env::Timer. There the server has no sockets, and the simulator hands it each connection as a
+// Stream.
 class EventLoop {
  public:
   // The argument must outlive this object.

@@ -163,7 +163,6 @@ void Poller::run(std::unique_ptr<Batch> batch) {
   }
 }
 
-// A plaintext stream. It calls the socket directly when the Poller reports that it is ready.
 namespace {
 
 namespace asio = boost::asio;
@@ -177,6 +176,8 @@ IoError error_of(int number) { return {number, boost::system::system_category()}
 bool interrupted(ssize_t result) { return result < 0 && errno == EINTR; }
 bool would_block(ssize_t result) { return result < 0 && (errno == EAGAIN || errno == EWOULDBLOCK); }
 
+// A stream without TLS. It reads and writes its socket directly, and uses the Poller to wait until
+// the socket is ready.
 class PlainStream final : public Stream, private Poller::Watched {
  public:
   PlainStream(std::shared_ptr<Poller> poller, tcp::socket socket, std::string peer)

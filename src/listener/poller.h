@@ -7,8 +7,9 @@
 // set of the event loop. The set is edge-triggered, and a read that does not fill its buffer has
 // emptied the socket. A command and its response then cost one read and one write.
 //
-// A client may have sent hundreds of commands at once. So a handler serves only a few clients and
-// leaves the rest to the next handler, which lets the loop handle timers and peers in between.
+// A client may have sent hundreds of commands at once. So the poller serves only a few clients per
+// callback of the event loop. Between these callbacks, the loop can handle timers and messages from
+// other nodes.
 //
 // All calls must be made on one thread. A watched object must remove itself before it closes its
 // descriptor.

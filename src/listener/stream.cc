@@ -69,8 +69,8 @@ class TlsStream final : public Stream {
     pollfd asked{socket().native_handle(), POLLRDHUP, 0};
     return ::poll(&asked, 1, 0) > 0;
   }
-  // This counts encrypted bytes. There are more of those than plaintext bytes, so the result is an
-  // upper bound, as required.
+  // The socket counts encrypted bytes, so the result is larger than the number of unacknowledged
+  // plaintext bytes. That is allowed, because the interface only promises an upper bound.
   [[nodiscard]] size_t unacknowledged() override {
     return unacknowledged_of(socket().native_handle());
   }

@@ -29,15 +29,15 @@ class Stream {
   virtual ~Stream() = default;
 
   // Must be called before the first read or write. If a peer sends plaintext to a TLS port, the
-  // error satisfies is_in_the_clear(). The owner may then write an error message, must ignore the
-  // input, and must close the stream.
+  // error satisfies is_in_the_clear(). The caller may then write an error message to the peer. It
+  // must ignore any input and close the stream.
   virtual void handshake(UniqueFunction<void(const IoError&)> done) = 0;
   virtual void read_some(boost::asio::mutable_buffer into, Done done) = 0;
   // Writes all the buffers, and then calls `done`. The bytes must stay valid and unchanged until
   // then.
   virtual void write(std::vector<boost::asio::const_buffer> pieces, Done done) = 0;
-  // Writes as much as possible without blocking, and returns the size. After an error it returns 0,
-  // and write() reports the error. REQUIRES: no write is in progress.
+  // Writes as much as possible without blocking, and returns the number of bytes written. On an
+  // error it returns 0, and the next write() reports the error. REQUIRES: no write is in progress.
   [[nodiscard]] virtual size_t write_now(boost::asio::const_buffer) { return 0; }
   // Tells the peer that no more data follows; reading continues.
   virtual void finish_writing() = 0;

@@ -33,8 +33,8 @@ class WaitTimer {
 
  private:
   // The pause after a poll is 19 times as long as the poll took, so polls use 5 % of the loop's
-  // time. The pause is capped at kPauseMax to bound the latency, but is never shorter than the poll
-  // itself, so polls never use more than half of the time.
+  // time. To bound the latency, the pause is capped at kPauseMax or the poll's duration, whichever
+  // is longer. So even slow polls use at most half of the loop's time.
   static constexpr int64_t kPausePerPoll = 19;
   static constexpr Duration kPauseMax = Duration::millis(5);
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Api: the typed interface to the meta group, for the node's placement and the protocol frontends.
+// Api: the typed interface to the meta group. node::Placement and the protocol frontends use it.
 //
 // It encodes a command or query, sends it, and decodes the answer. Every failure, whether the state
 // machine rejected the request or the group was unreachable, is returned as a Status. Everything

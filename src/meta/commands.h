@@ -124,8 +124,8 @@ struct RemoveNode {
   }
 };
 
-// Moves exactly the replicas of `source` to `target`, and then removes `source`. No other replica
-// moves.
+// Moves all replicas of the node `source` to the node `target`, and then removes `source` from the
+// cluster. The replicas of other nodes stay where they are.
 struct ReplaceNode {
   NodeId source;
   NodeId target;
@@ -275,8 +275,8 @@ struct SetLeaderZones {
 };
 
 // Recreates the replicas of a dead node on other nodes. The meta group's leader sends this command
-// when the node has been dead for a long time. See may_evict() in topology.h for when it is
-// refused.
+// when the node has been dead for a long time. See may_evict() in topology.h for when the command
+// is refused.
 struct EvictNode {
   NodeId node;
 
@@ -455,7 +455,7 @@ struct MapFound {
 using Success = std::variant<Done, Added, Placed, ObjectFound, ObjectList, PrincipalFound,
                              PrincipalList, MapUnchanged, MapFound>;
 
-// The answer to any command or query. If it was rejected, this holds the error.
+// The result of any command or query: a Success, or the error with which the request was rejected.
 using Answer = Result<Success>;
 
 [[nodiscard]] std::string encode_query(const Query& query);

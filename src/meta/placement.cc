@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-// Assigning replicas is a flow problem: groups need replicas, and nodes have quotas. A greedy
-// choice by score nearly always works. It gets stuck if every node that a group could use is at its
-// quota. A chain of moves in other groups then makes room (an augmenting path): node A passes a
-// replica to B, B passes one to C, and C is below its quota. Such a chain exists whenever the
-// quotas are feasible, and Domains::shares() only produces feasible quotas. With limits for zones
-// and hosts, the problem is a matroid intersection, in which only a shortest chain is guaranteed to
-// respect the limits.
+// Assigning replicas is a flow problem: groups need replicas, and nodes have quotas. Greedily
+// choosing the node with the best score nearly always works. That method gets stuck if every node
+// that a group could use is at its quota. A chain of moves in other groups then makes room (an
+// augmenting path): node A passes a replica to B, B passes one to C, and C is below its quota. Such
+// a chain exists whenever the quotas are feasible, and Domains::shares() only produces feasible
+// quotas. The chain must be as short as possible, because a longer chain could put too many
+// replicas of a group into one zone or host. (Formally, the problem is a matroid intersection.)
 #include "meta/placement.h"
 
 #include <algorithm>
@@ -314,8 +314,8 @@ class ReplicaSpread {
   PairCounts together_;  // for each pair of nodes, the number of groups that contain both
 };
 
-// The state of one call of spread_leaders(). A voter is a candidate to lead its group if it has
-// `may_lead` set, and no other such voter has a lower `leader_rank`.
+// The state of one call of spread_leaders(). Only voters with `may_lead` can lead a group. Among
+// these, the candidates are the voters with the lowest `leader_rank`.
 class LeaderSpread {
  public:
   LeaderSpread(const PlacementRules& rules, const Placement& placement,
@@ -445,9 +445,8 @@ class LeaderSpread {
   }
 
   // Evens out the remaining imbalance with chains of leadership transfers, in which each node
-  // passes one group to the next. Weights or dead nodes may make the quotas impossible to meet. But
-  // each chain brings two loads closer together, so the loop ends, at the most even distribution
-  // possible.
+  // passes one group to the next node. The loop ends even if weights or dead nodes make the quotas
+  // impossible to meet, because every chain reduces the imbalance.
   void take_by_paths() {
     for (bool changed = true; changed;) {
       changed = false;
@@ -463,10 +462,10 @@ class LeaderSpread {
     }
   }
 
-  // Because of rounding, two nodes of equal weight may have leader quotas that differ by one, and
-  // the larger quota may have gone to the wrong node. If two such nodes differ by more than one
-  // leadership, and a chain of transfers connects them, this swaps their quotas and moves one
-  // leadership along the chain. Returns true if it found such a pair.
+  // Fixes an imbalance that the rounding of quotas can leave: a node leads at least two groups more
+  // than another node of equal weight. Looks for a chain of leadership transfers from the busier
+  // node to the other. If there is such a chain, makes the transfers, swaps the two nodes' quotas,
+  // and returns true.
   [[nodiscard]] bool trade_quotas() {
     for (size_t giver = 0; giver < nodes_; ++giver) {
       const std::vector<size_t> path = shortest_path(
@@ -510,7 +509,8 @@ class LeaderSpread {
 };
 
 // Returns how many voters the meta group should have. Normally that is the largest possible odd
-// number. A smaller one is chosen if it is better at surviving the loss of a zone or host.
+// number. If losing one zone or host would cost that many voters their majority, but a smaller
+// number of voters would keep it, the smaller number is returned.
 size_t count_meta_voters(const std::vector<Candidate>& nodes, uint32_t voters_max) {
   const auto survives = [&nodes](size_t voters) {
     const Domains domains(nodes, voters);

@@ -9,9 +9,9 @@
 //   2. only the replicas of a leaving node move (rarely one more has to make room);
 //   3. each node's number of replicas differs from its weighted share by less than one, where that
 //      is possible.
-// The limits for zones and hosts (Domains) take precedence over these goals. Because replicas stay,
-// the result depends on the earlier placement. That is safe, because all replicas of the meta group
-// have the same history. See docs/decisions/placement.md.
+// The limits for zones and hosts (Domains) take precedence over these goals. The result depends on
+// the previous placement, but is still deterministic: all replicas of the meta group start from the
+// same previous placement. See docs/decisions/placement.md.
 //
 // Cost: groups x nodes scores. Vectors of groups are indexed by position; the group at position i
 // has number i + 1 (the meta group is placed by place_meta()).
@@ -98,9 +98,9 @@ class Domains {
   // `node` must not be among the members.
   [[nodiscard]] bool admits(std::span<const size_t> members, size_t node) const;
 
-  // Returns how many replicas each node should hold if there are `groups` groups, according to the
-  // weights and within the limits. `held` is the number that each node holds now, which decides the
-  // rounding (see quotas()).
+  // Returns how many replicas each node should hold if there are `groups` groups. The shares follow
+  // the nodes' weights, within the zone and host limits. `held` is each node's current number of
+  // replicas; it decides which fractional shares are rounded up (see quotas()).
   [[nodiscard]] std::vector<uint32_t> shares(uint32_t groups,
                                              const std::vector<uint32_t>& held) const;
 

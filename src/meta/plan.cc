@@ -13,7 +13,7 @@ namespace {
 
 size_t majority(size_t voters) { return voters / 2 + 1; }
 
-// Plans the next step of one group.
+// Plans the next membership change or leadership transfer of one Raft group.
 class Planner {
  public:
   Planner(const Group& group, const LeaderView& view) : group_(group), view_(view) {
@@ -111,9 +111,9 @@ class Planner {
   }
 
   // Returns true if a node should be a learner but has not been added yet. The plan must then not
-  // report the group as finished, or the caller would stop checking it. The new node cannot trigger
-  // another check: it sends no command until it has the cluster map, and it receives the map only
-  // as a learner.
+  // report the group as finished, or the caller would stop checking it. The node would then never
+  // be added: to trigger another check it needs the cluster map, which it receives only after it
+  // has become a learner.
   [[nodiscard]] bool awaits_learner() const {
     return std::any_of(group_.learners.begin(), group_.learners.end(),
                        [this](NodeId node) { return !votes(node) && !learns(node); });

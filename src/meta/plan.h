@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
-// Plan: computes the next step from a group's present configuration to the wanted one. Pure;
-// node/placement uses it.
+// Plan: computes the next step from a group's present configuration to the wanted one. The
+// functions have no side effects; node/placement executes the steps.
 //
 // Each group's leader acts independently. It takes one step at a time, and plans again after each:
 //
-//   wanted 1 2 4, has {1 2 3}            add learner 4                    (when it is its turn)
+//   wanted 1 2 4, has {1 2 3}            add learner 4                    (once turns() allows it)
 //   {1 2 3} learner 4, catching up       wait
 //   {1 2 3} learner 4, caught up         one joint change: promote 4, remove 3
 //   leader 3 is to be removed            first transfer leadership to a voter that stays
@@ -14,7 +14,7 @@
 //   1. a replica becomes a voter only after it has caught up;
 //   2. a change begins only if majorities of the old and the new voters are alive, and would vote
 //      even after a restart;
-//   3. the number of voters never falls below both its initial and its wanted value;
+//   3. the number of voters never falls below min(initial number, wanted number);
 //   4. the leader is never removed;
 //   5. a replica is destroyed only after the group has reported that it is not a member.
 #pragma once

@@ -50,9 +50,10 @@ class State {
   [[nodiscard]] Status restore_piece(std::string_view piece);
   [[nodiscard]] Status restore_end();
 
-  // These support restoring a backup (see Hosted). is_in_use() returns true if there are named
-  // objects, and adopt() copies missing objects and users from the backup. Both ignore the node
-  // settings (objects of ServiceId::kNode), which belong to the running cluster.
+  // These two functions are used to restore a backup. is_in_use() returns true if the cluster
+  // already has objects such as keyspaces or queues. adopt() copies missing objects and users from
+  // the backup. Both ignore the node settings (objects of ServiceId::kNode), which belong to the
+  // running cluster.
   [[nodiscard]] bool is_in_use() const;
   void adopt(const State& restored, bool only_users);
 
@@ -61,7 +62,7 @@ class State {
   [[nodiscard]] uint64_t work() const { return table_.work(); }
   [[nodiscard]] size_t memory_bytes() const;
 
-  // Direct read access, for code that gets the local replica's state from typed<State>().
+  // These functions read the local replica's state directly, without a Query.
   [[nodiscard]] const Map& map() const { return topology_.map(); }
   [[nodiscard]] std::optional<Object> object(ServiceId kind, std::string_view name) const;
   // Returns all objects of a kind, in the order of their names.

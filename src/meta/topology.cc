@@ -125,8 +125,8 @@ Status check_members(const Members& members) {
 
 }  // namespace
 
-// A command that changes nothing succeeds and keeps the map's generation (version), so its sender
-// can safely repeat it after a lost response.
+// Like the other commands, Bootstrap succeeds if there is nothing to change, and then keeps the
+// map's generation (version). So the sender can safely repeat it after a lost response.
 Answer Topology::apply(const Bootstrap& command, Stamp at) {
   RETURN_IF_ERROR(check_bootstrap(command));
   if (bootstrapped()) {
@@ -317,8 +317,7 @@ Answer Topology::apply(const SetNodeDead& command, Stamp at) {
   }
   node.dead = command.dead;
   node.changed_at = at;
-  // Only dead nodes are evicted. So if this node is marked as evicted, the command reports that it
-  // is alive again, and the eviction is cancelled.
+  // An evicted node was dead before this command, so it has just come back. Cancel its eviction.
   if (node.evicted) {
     set_state(node, NodeState::kActive, at);
   }
@@ -720,10 +719,10 @@ Placed Topology::replan_data() {
   return placed;
 }
 
-// Merges a group's report into the map, and returns true if that changed anything. The leader is
-// taken from the report with the highest term, and the members from the one with the highest
-// configuration index. These are compared separately, because a deposed leader may be the first to
-// report a configuration that was committed under it.
+// Merges a group's report into the map, and returns true if the map changed. The report with the
+// highest term determines the leader. The report with the highest configuration index determines
+// the members, whatever its term: a deposed leader may be the first to report a configuration that
+// was committed during its term.
 bool Topology::merge_report(const GroupReport& report) {
   Reported& known = map_.group(report.group)->reported;
   const Reported& told = report.reported;

@@ -5,9 +5,9 @@
 // Invariants (check_invariants):
 //   1. nodes ascend by id, groups by number; slot ranges of the data groups cover all slots once;
 //   2. wanted replicas and learners are known nodes that are not removed, each named once;
-//   3. data groups want replicas only on active nodes, and all want the same number;
+//   3. all data groups have the same number of wanted replicas, and these are on active nodes;
 //   4. the preferred leader is a wanted voter that is not known to be dead, or none;
-//   5. the generation grows with every change, and with nothing else.
+//   5. the generation (the map's version) increases if and only if something changes.
 #pragma once
 
 #include <string>
@@ -41,8 +41,8 @@ class Topology {
 
   [[nodiscard]] const Map& map() const { return map_; }
   [[nodiscard]] bool bootstrapped() const { return map_.settings.cluster_id != 0; }
-  // Increments the map's generation (its version). It must be called when objects, users or tokens
-  // change, because the generation covers them too.
+  // Increments the map's generation (its version). The generation also covers users, tokens and
+  // named objects such as keyspaces and queues, so call this function when any of them changes.
   void touch() { ++map_.generation; }
   void restore(Map map) { map_ = std::move(map); }
   void check_invariants() const;

@@ -5,8 +5,8 @@
 // Each group has four placement fields. Rebalancing makes `reported` equal to `wanted`.
 //   birth      the members the group was founded with: the configuration at index 0 of its log
 //   wanted     the nodes that should have its replicas; computed in apply() by placement.h
-//   reported   the nodes that have them, by the newest configuration that its leader has reported
-//   preferred  the node that should lead it, so that leaders are spread evenly
+//   reported   the nodes that actually have its replicas, as last reported by the group's leader
+//   preferred  the node that should lead the group, so that leaders are spread evenly
 #pragma once
 
 #include <array>
@@ -101,7 +101,7 @@ struct Node {
   }
 };
 
-// A group's configuration as its leader knows it; sorted like raft::Config.
+// A group's Raft membership, as its leader knows it. Each list is sorted by node id.
 struct Members {
   std::vector<NodeId> voters;
   std::vector<NodeId> outgoing;  // the old voters during joint consensus; otherwise empty
@@ -119,7 +119,8 @@ struct Members {
 struct Reported {
   Term term;  // the term of the newest leader that has reported
   NodeId leader;
-  // The log index of `members`; only a report with a larger index replaces them.
+  // The log index of the Raft configuration in `members`. A new report replaces `members` only if
+  // its configuration has a larger index.
   Index config_index;
   Members members;
 

@@ -31,16 +31,16 @@ class CacheGate {
   // Returns true if the caller must ask may_pass() before it proposes an entry. It is false for
   // most groups, because none of their values are cached.
   [[nodiscard]] virtual bool is_guarded() const = 0;
-  // Starts to invalidate the cached values that the entry may change, and returns true once the
-  // entry may be proposed. REQUIRES: the caller passes the same payload in each call until it calls
-  // passed() for this source.
+  // Returns true if the log entry `payload` may be proposed now. Starts to invalidate the cached
+  // values that the entry may change, and returns false until that is complete. REQUIRES: repeated
+  // calls for one `source` use the same payload, until passed() is called for that source.
   [[nodiscard]] virtual bool may_pass(EntrySource source, std::string_view payload,
                                       Instant now) = 0;
   // Reports the index at which the entry was proposed, or an error if it will not be proposed.
   virtual void passed(EntrySource source, const Result<Index>& index) = 0;
   virtual void on_applied() = 0;
-  // Returns true if may_pass() has blocked an entry since the last call of this function, so that
-  // the group should try to propose it again.
+  // Returns true if may_pass() has blocked an entry since the last take_waiting(). The group should
+  // then try again to propose that entry.
   [[nodiscard]] virtual bool take_waiting() = 0;
 
   // ---- requests from other caches ---------------------------------------------------------------
@@ -48,7 +48,8 @@ class CacheGate {
   // `read.keeper`, whether it may cache the response, and for how long. `time` is the time of the
   // read.
   virtual void write_fill(const WaitingRead& read, Stamp time, std::string& answer) = 0;
-  // Marks the response as not cacheable, because another replica will serve the read.
+  // Called before `read` is forwarded to another replica. Marks its future response as not
+  // cacheable.
   virtual void forbid_caching(WaitingRead& read) = 0;
   // Serves a request for an unlogged value: a cache entry that is not replicated and exists only in
   // the leader's memory. Returns false, and leaves the request unchanged, if caching is off.
@@ -60,10 +61,9 @@ class CacheGate {
   virtual void restart(Instant now) = 0;
   // The replica is about to be destroyed.
   virtual void close(Instant now) = 0;
-  // Returns true if the leadership may be transferred now. A write-back cache must first save its
-  // unsaved values, because no other node has them. In that case the function returns false, and
-  // tick() starts the transfer once the values are saved. It returns an error if a recent attempt
-  // to save them has failed.
+  // Returns true if the leadership may be transferred now. Returns false while a write-back cache
+  // has unsaved values, because no other node has them. In that case, tick() starts the transfer
+  // once the values are saved. Returns an error if a recent attempt to save the values has failed.
   [[nodiscard]] virtual Result<bool> prepare_transfer(NodeId target, Instant now) = 0;
   // Called when a leadership transfer begins.
   virtual void on_transfer() = 0;

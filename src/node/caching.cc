@@ -155,8 +155,8 @@ void Caching::on_fetched(coherence::Holder::RequestId request, const Status& sta
 coherence::Fill Caching::fill(GroupId group, const coherence::Keepable& answer, NodeId reader) {
   const Instant now = ports_.now();
   coherence::Fill fill;
-  // Grant the reading node a cache lease before recording that it caches the response. Granting a
-  // lease may give that node a new session number, and the response must carry the new number.
+  // Grant `reader` a cache lease first, and only then record that `reader` caches the response. A
+  // new lease may change the reader's session number, and the response must carry the new number.
   if (!home_.is_leased(reader, now)) {
     const std::optional<coherence::Grant> grant = home_.renew(reader, {}, now, ports_);
     fill.lease = grant.has_value() ? grant->lease : Duration();

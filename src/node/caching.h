@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-// Caching: this node's part in the cache protocol (docs/internals/cache.md). It passes time,
-// requests and messages to two state machines that do no I/O. The Holder stores the responses that
-// this node has cached ("lines"). The Home tracks, for the groups that this node leads, which other
-// nodes have cached what.
+// Caching: this node's part in the cache protocol (docs/internals/cache.md). It drives two state
+// machines that do no I/O, the Holder and the Home. The Holder stores the responses that this node
+// has cached ("lines"). The Home tracks, for the groups that this node leads, which other nodes
+// have cached what.
 //
 //   read() --> Holder --hit--> done
 //                |
@@ -11,8 +11,8 @@
 //   done <-- Holder <------------- Fill header + response <----+
 //
 // A group's leader asks the Home to invalidate cached copies before it proposes a write
-// (cache_gate.h). Unlogged values are not replicated, and live only in the memory of their group's
-// leader (home_calls.h).
+// (cache_gate.h). The cache can also hold values that are not replicated ("unlogged"). These exist
+// only in the memory of their group's leader (home_calls.h).
 #pragma once
 
 #include <cstdint>
@@ -43,7 +43,8 @@ class Caching final : public coherence::Front {
     bool is_on;  // if false, this node caches nothing and lets no other node cache its responses
     // The lock that protects the cache if other threads call hit(); otherwise null. A node normally
     // does not cache data of the groups that it leads, because it can read their state machines.
-    // Other threads cannot, so if this lock is set, the node caches that data too.
+    // Other threads must not read a state machine. So if this lock is set, the node also caches
+    // data of the groups that it leads.
     coherence::Exclusion* exclusion = nullptr;
   };
 
@@ -82,8 +83,8 @@ class Caching final : public coherence::Front {
   [[nodiscard]] coherence::Fill fill(GroupId group, const coherence::Keepable& answer,
                                      NodeId reader);
   // Wraps `done` for a read that is forwarded to another leader. The wrapper marks the response as
-  // not cacheable: that leader does not know which node asked, and so could not invalidate its
-  // copy.
+  // not cacheable: that leader does not know which node asked, and so could not invalidate that
+  // node's cached copy.
   [[nodiscard]] static state::Done without_keeping(state::Done done);
   // Returns false if the message cannot be decoded.
   [[nodiscard]] bool on_message(NodeId from, std::string_view bytes);
@@ -93,8 +94,8 @@ class Caching final : public coherence::Front {
   // Called when this node becomes the leader of the group in `term`. A zero `term` means that it
   // has lost the leadership.
   void restart(GroupId group, Term term, Instant now);
-  // Retries the waiting requests for cache values that exist only in the leader's memory. It is
-  // called on every tick, because a request may be waiting for a cache lease to expire.
+  // Retries the requests that handle_call() could not finish yet. Called on every tick, because a
+  // request may be waiting for a cache lease to expire.
   void advance();
   [[nodiscard]] bool has_calls() const { return !calls_.empty(); }
   // Renews this node's cache leases with the leaders from which it has cached responses. Called

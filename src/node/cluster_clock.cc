@@ -14,10 +14,10 @@ bool is_far(Duration off) {
   return off > ClusterClock::kAgreed || off < Duration() - ClusterClock::kAgreed;
 }
 
-// A delayed heartbeat makes a peer's clock appear to be behind. So the estimate of that clock is
-// lowered only after this many lower readings in a row, which takes 0.5 to 1 s. During that time
-// the nodes may adjust their cluster times towards different targets, and can drift apart by up to
-// 1/8 of the elapsed time.
+// The estimate of a peer's clock is lowered only after this many lower readings in a row, because a
+// single low reading may just be a delayed heartbeat. The cost is that a clock that was really set
+// back is noticed only after 0.5 to 1 s. Meanwhile the nodes may disagree about the correct time,
+// and their cluster times can drift apart by up to 1/8 of that delay.
 constexpr int kEnough = 10;
 
 // Clock errors are corrected gradually. All nodes should do so at the same pace, so that the time
@@ -26,8 +26,8 @@ constexpr int kEnough = 10;
 constexpr Duration kLeadMax = Duration::millis(30);
 constexpr Duration kWaitForPeer = Duration::millis(250);
 
-// `own_way` and `other_way` are the clock corrections that this node and a peer still have to make.
-// Returns true if the peer's remaining correction is noticeably larger.
+// Returns true if this node is more than kLeadMax ahead of a peer in correcting its clock.
+// `own_way` is the correction that this node still has to make, and `other_way` is the peer's.
 bool has_lead(Duration own_way, Duration other_way) {
   return is_far(own_way) &&
          (own_way > Duration() ? other_way > own_way + kLeadMax : other_way < own_way - kLeadMax);
@@ -56,8 +56,9 @@ void ClusterClock::on_reading(NodeId peer, std::string_view bytes, Instant now) 
     return;
   }
   machines_[peer].add(offset_of(machine, now));
-  // As long as this node has not timestamped a log entry, it may jump to a peer's cluster time. If
-  // it already has a cluster time of its own, it only jumps forward.
+  // Adopt the peer's cluster time in one jump, unless this node has already timestamped a log
+  // entry. Once this node has chosen an initial cluster time (settled_), only forward jumps are
+  // allowed.
   if (!is_relied_on_ && time > Stamp()) {
     const Duration off = time - wall_at(now);
     if (settled_ ? off > kAgreed : is_far(off)) {

@@ -3,9 +3,9 @@
 // clock in the cluster does not affect it.
 //
 // Every heartbeat between nodes carries three readings: the sender's system clock, its cluster time
-// (if it has one yet), and the offset that it still has to slew.
+// (if it has one yet), and the remaining error of that time, which it corrects gradually (slews).
 //
-//   start     A restarted process continues with the time of its predecessor (storage.h). After a
+//   start     A restarted process continues with the saved cluster time (storage.h). After a
 //             reboot it adopts the time of the first peer that has one. If it must lead before
 //             that, it uses the median of the system clocks that it knows.
 //   running   The time advances with the monotonic clock, and slews towards the median of the
@@ -13,10 +13,9 @@
 //             slewing while a peer lags behind it, so that a leader change causes no time jump.
 //
 // System clocks that differ by at most kAgreed count as equal, so a healthy cluster follows its
-// system clocks and ignores network jitter. Offsets are relative to this node's monotonic clock, so
-// the last reading of a silent peer stays valid. A delay, in the network or from a suspended
-// process, can only make the peer's clock appear behind. Therefore a larger offset is accepted at
-// once, and a smaller one only after several readings in a row.
+// system clocks and ignores network jitter. Each peer's clock is stored as an offset from this
+// node's monotonic clock, so the estimate keeps advancing while the peer is silent. The class
+// Offset filters out readings from delayed heartbeats.
 //
 // Runs on one loop. See docs/decisions/time.md.
 #pragma once
@@ -71,10 +70,11 @@ class ClusterClock final : public env::Clock {
     steady_.leap(kept - steady_.offset());
   }
 
-  // Appends the three readings for a heartbeat: this machine's system clock, the cluster time (0 if
-  // there is none yet), and the adjustment that the cluster time still has to make gradually.
+  // Appends three values to a heartbeat: this machine's system clock, the cluster time (0 if there
+  // is none yet), and the error of the cluster time that this node has yet to correct.
   void write_reading(std::string& out) const;
-  // Ignores bytes that it cannot decode, because a peer of an older version sends no reading.
+  // Processes the output of a peer's write_reading(). Bytes that cannot be decoded are ignored,
+  // because the heartbeats of older releases contain no clock readings.
   void on_reading(NodeId peer, std::string_view bytes, Instant now);
   void forget(NodeId peer) { machines_.erase(peer); }
 
@@ -85,8 +85,9 @@ class ClusterClock final : public env::Clock {
   // differ by at most kAgreed.
   [[nodiscard]] Duration correction() const;
 
-  // A peer's system clock minus this node's monotonic clock. A delayed heartbeat makes the offset
-  // appear too small, so a smaller reading is only accepted after several in a row.
+  // Estimates a peer's system clock minus this node's monotonic clock. A delayed heartbeat makes
+  // this offset appear too small. So the estimate rises at once, but falls only after several lower
+  // readings in a row.
   class Offset {
    public:
     void add(Duration reading);

@@ -64,8 +64,9 @@ void CrashGuard::on_fatal_signal() {
 CrashGuard::CrashGuard(GroupId id, Context& context, Index last)
     : id_(id), context_(context), record_(crash_record_of(id, context.options.crash_file)) {
   if (record_ != nullptr) {
-    // A follower may apply an entry before it is durable, so the entry that caused the crash may
-    // lie beyond the end of the recovered log.
+    // Watch for crashes while the recovered log is replayed, and at least up to the entry suspected
+    // of the last crash. That entry may lie beyond the end of the log, because a follower can apply
+    // an entry before it is durable.
     watched_until_ = std::max(last, Index(record_->suspect));
   }
   for (const CommandId& skipped : context.options.skipped) {

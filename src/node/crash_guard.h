@@ -5,17 +5,17 @@
 // such a record, it counts a crash for that entry, which is from then on called the group's
 // "suspect".
 //
-//   crashes   at the suspect entry, the replica
-//   1         applies it one command at a time, and while no other group applies its own suspect.
-//             So the next crash is attributed to the right group and the right command.
-//   2         halts. Both crashes may have been kills of a healthy node, so it retries once, after
-//             kRetryAfter.
-//   3         halts until the process is stopped cleanly, which allows one more attempt.
+//   crashes   what the replica does when it reaches the suspect entry
+//   1         It applies the entry one command at a time. Only one group at a time may apply a
+//             suspect, so another crash identifies both the group and the command.
+//   2         It halts, and retries once after kRetryAfter. The entry may be harmless, because
+//             killing a healthy process also counts as a crash.
+//   3         It halts. A clean restart of the process allows one more attempt.
 //
-// A store to a memory-mapped file may block on the disk, so recording every entry would be too
-// slow. Only two kinds are recorded: entries that were already in the log when the process started,
-// and entries that have been running for kLongEntry. If any other entry crashes the process, the
-// signal handler records that entry.
+// The CrashFile is memory-mapped, and writing to it may block on the disk. So normally nothing is
+// recorded until a crash, when the signal handler records the current entry. Two kinds of entries
+// are recorded without waiting for a signal: those that were already in the log when the process
+// started, and those that have been running for kLongEntry.
 #pragma once
 
 #include <array>
@@ -63,16 +63,16 @@ class CrashGuard {
   // Records in the crash file which entry this thread is applying, if any. It is async-signal-safe.
   static void on_fatal_signal();
 
-  // `last` is the last index of the replica's log. Each entry up to that index is noted in the
-  // crash file while it is being applied.
+  // `last` is the last index of the replica's log. Any entry up to `last` may have crashed the
+  // previous process, so it is recorded in the crash file while it is being applied.
   CrashGuard(GroupId id, Context& context, Index last);
   ~CrashGuard() { stop_recording(); }
   CrashGuard(const CrashGuard&) = delete;
   CrashGuard& operator=(const CrashGuard&) = delete;
 
-  // Returns true if the entry needs special care, because it may have crashed the previous process
-  // or may contain a command that the operator wants skipped. Before applying such an entry, the
-  // caller must call the five functions below. Other entries need only on_pause() and on_applied().
+  // Returns true if the entry may have crashed the previous process, or may contain a command that
+  // the operator wants skipped. Before applying such an entry, the caller must call must_wait(),
+  // must_halt(), skips(), must_step() and record().
   [[nodiscard]] bool watches(Index index) const { return index <= watched_until_; }
 
   // ---- before each part of a watched entry ------------------------------------------------------
@@ -105,7 +105,8 @@ class CrashGuard {
   // Returns true if the halted replica should now make its one automatic retry of the entry that
   // crashed the node.
   [[nodiscard]] bool begin_retry(Instant now);
-  // When the replica halted because of crashes, or never() if it is not halted for that reason.
+  // Returns the time at which repeated crashes halted the replica, or never() if it is not halted
+  // for that reason.
   [[nodiscard]] Instant halted_at() const { return halted_at_; }
   // Returns which entry and command crashed the node, and how often. REQUIRES: must_halt() has
   // returned true.

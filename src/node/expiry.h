@@ -2,12 +2,11 @@
 // Expiry: finds what has expired in a leader's state machine, such as a TTL or a lease, and creates
 // the command that removes it. At most one expiry command is in flight.
 //
-//   check() --> make_command() --> waits at the cache gate --> proposed() --> on_entry()
+//   check() --> make_command() --> caches are invalidated --> proposed() --> on_entry()
 //
-// Clients renew leases with heartbeats, which are not logged (state/leases.h). A heartbeat that
-// arrives while an expiry command is in flight waits until the command is applied, because the
-// command may expire the very lease that the heartbeat renews. Later commands take the heartbeat
-// into account.
+// Clients renew leases with heartbeats, which are not logged (state/leases.h). An expiry command in
+// flight may end the very lease that a heartbeat wants to renew. So the leader delays heartbeats
+// until that command is applied.
 #pragma once
 
 #include <utility>

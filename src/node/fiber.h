@@ -56,8 +56,8 @@ class Fiber {
   Side caller_;
 };
 
-// A pool of the node's unused fibers. A job returns its fiber at once unless it pauses, so the pool
-// usually needs only one fiber.
+// A pool of the node's unused fibers. A job that does not pause finishes before the next job
+// starts, so one fiber is usually enough.
 class Fibers {
  public:
   // Returns null if there is no memory for a new stack.

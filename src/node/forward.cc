@@ -25,17 +25,16 @@ constexpr uint8_t kQuestion = 4;
 constexpr uint8_t kWantsNotification = 0x80;  // a flag in the request's consistency byte
 constexpr Duration kRetryPause = Duration::millis(20);
 constexpr uint32_t kImmediateRetries = 3;
-// The timeout for a command that was sent to a guessed leader, once the guess is known to be wrong.
-// It can be short: a node that is not the leader rejects a command at once, so silence means that a
-// message was lost.
+// How long a retry queue waits for a response after it learns that it sent its first command to a
+// node that is not the leader. The timeout can be short: such a node rejects a command at once, so
+// silence means that a message was lost.
 constexpr Duration kStrayTimeout = Duration::millis(50);
 
 const Status kPassed(Code::kUnavailable,
                      "not applied: the leader changed, and later commands have overtaken this one");
 
 // Returns how long a group's retry queue waits for the response to its first command before it
-// sends the next command. The time allows for an election and a replication round. A former leader
-// uses the same timeout while it waits to learn whether its last proposals were committed.
+// sends the next command. The timeout is long enough for an election and a replication round.
 Duration probe_timeout(const ForwardRoutes& routes) {
   return Duration::millis(600) + routes.round_trip() * 6;
 }
@@ -54,12 +53,12 @@ bool deduplicated(const Forwarded& request) {
 
 // Prepares the retry of a request that may already have been applied.
 //
-// The group remembers results only for a limited time. So the retry's maximum age (the time from
-// sending the request until its deadline) is stored in the idempotency key, and the group refuses
-// the retry if it may have forgotten the first attempt.
+// The group remembers results only for a limited time, and must refuse a retry if it may have
+// forgotten the first attempt. So the retry's idempotency key also carries an upper bound on the
+// age of the first attempt: the time from that attempt until the request's deadline.
 //
-// If the retry is rejected, the caller must not conclude that nothing was done. So `done` is
-// wrapped to report kUnknownOutcome instead.
+// Errors such as kUnavailable would tell the caller that nothing was applied, which may be false.
+// So `done` is wrapped to turn those errors into kUnknownOutcome.
 void put_in_doubt(Forwarded& request) {
   if (std::exchange(request.in_doubt, true)) {
     return;
@@ -374,7 +373,7 @@ void Forwarder::park(std::unique_ptr<Forwarded> request) {
   }
 }
 
-// `first` puts the request at the head of the queue instead of the tail.
+// Adds the request to its group's retry queue: at the head if `first` is set, else at the tail.
 void Forwarder::stand_in_line(std::unique_ptr<Forwarded> request, bool first) {
   Line& line = lines_[request->group];
   ++in_lines_;
@@ -415,9 +414,9 @@ bool Forwarder::holds(GroupId group, Line& line) {
   return routes_.now() - line.held_since < probe_timeout(routes_);
 }
 
-// Sends the rest of the group's queue after a leader has accepted its first command. The queue is
-// removed only after its last request is sent, so that a new request cannot overtake the queued
-// requests.
+// Sends the rest of the group's retry queue, once a leader has accepted the first queued command.
+// The queue is removed only after its last request is sent, so that a new request cannot overtake
+// the queued requests.
 void Forwarder::follow(GroupId group) {
   const auto at = lines_.find(group);
   ASSERT(at != lines_.end() && at->second.probe == 0);
@@ -524,8 +523,9 @@ void Forwarder::end_late(Requests& requests, Instant now) {
   }
 }
 
-// Fails the request. The commands queued behind it are not all sent now, because it is still
-// unknown whether the group has a leader. Only the next command is sent, to find that out.
+// Fails the request. A group's retry queue sends one command ahead (the probe) to test whether the
+// group has a leader. If the failed request was the probe, the next queued command becomes the
+// probe, and the other commands keep waiting.
 void Forwarder::end(Forwarded& request, const Status& status) {
   const GroupId group = request.group;
   request.done(status, {}, state::Origin{group, {}, {}, self_});
@@ -573,8 +573,8 @@ void Repeater::send(uint32_t number) {
   auto counts = [this, alive = alive_, number, attempt] {
     return *alive && slots_[number].attempt == attempt;
   };
-  // Try the local replica first, even if no leader is known: if that replica has halted, it may
-  // fail the command at once instead of letting it time out.
+  // Try the local replica first, even if no leader is known. A halted replica may reject the
+  // command at once, which saves the caller from waiting for a timeout.
   if (leader == self_.node || leader.none()) {
     slot.target = leader;
     request.done = [this, number, counts](const Status& status, std::string_view answer,
@@ -666,7 +666,7 @@ void Repeater::tick(Instant now) {
     return;
   }
   next_check_at_ = now + kRepeatCheckInterval;
-  // Callbacks may add slots, so no reference is kept across a call.
+  // Always access slots_ by index: callbacks may add slots, which would invalidate a reference.
   for (uint32_t number = 0; number < slots_.size(); ++number) {
     if (slots_[number].attempt != 0) {
       const NodeId target = slots_[number].target;

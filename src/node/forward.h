@@ -9,26 +9,28 @@
 // group's queue (Line), and later commands queue up behind it. The first command is sent alone, as
 // a "probe" that finds the leader. When a leader has accepted the probe, the others follow at once,
 // in order. If the probe gets no response in time (for example, the leader is suspended), its
-// outcome is unknown and the next command becomes the probe. That timeout is shorter if the target
-// was a guess and another node turns out to lead. If the old probe is rejected after later commands
-// have overtaken it, it fails with kUnavailable, because a retry would reorder it.
+// outcome is unknown and the next command becomes the probe. The timeout is shorter if the probe
+// went to a guessed node and a different node turns out to be the leader. If a rejection arrives
+// for a probe that has timed out, that probe fails with kUnavailable. Later commands have overtaken
+// it, so a retry would change the order.
 //
 //   start()       the group has no queue  send
 //                 the group has a queue   append to the queue
 //                 an outcome is open      append; the queue waits for the outcome
-//   take_back()   it is in no log         enqueue, and send the first of the queue
+//   take_back()   command is in no log    enqueue, and send the head of the queue
 //   rejected      no leader, link down    enqueue, and retry after a pause
 //
 // An outcome is "open" if this node was the leader and does not know yet whether its last proposals
-// were committed. If another leader overwrites them, they return to the head of the queue and are
-// sent again. Once a later command has left this node, they fail instead, because a retry would
-// reorder them.
+// were committed. If a new leader overwrites those proposals, they return to the head of the queue
+// and are sent again. But if this node has already forwarded a later command, the proposals fail,
+// because a retry would change the order.
 //
 // If the link breaks after a command was sent, the command is in doubt: it may have been applied.
 // Without an idempotency key it fails with kUnknownOutcome. With a key it is sent again, because
-// the group deduplicates it; the retry states the maximum age of the command. A rejection of such a
-// retry says nothing about the first attempt, so the caller gets kUnknownOutcome instead. A command
-// that carries a node's session id is retried only by that node (see Repeater).
+// the group deduplicates it. The retry tells the group how old the command is at most. If the retry
+// is rejected, the first attempt may still have been applied, so the caller gets kUnknownOutcome
+// and not the rejection. A command that carries a node's session id is retried only by that node
+// (see Repeater).
 #pragma once
 
 #include <cstdint>
@@ -73,7 +75,8 @@ struct Forwarded {
   uint8_t level = 0;  // the format level that a replica needs to apply the command
   state::ReadMode mode;
   std::string body;
-  // On the wire this is sent as the remaining time, because nodes do not share a monotonic clock.
+  // A message to another node carries the deadline as the remaining time, because nodes do not
+  // share a monotonic clock.
   Instant deadline;
   NodeId asked_by;  // the node that forwarded the request; zero if it comes from this node
   state::Done done;
@@ -108,14 +111,16 @@ struct ForwardAnswer {
 // Encodes a request that is addressed to a node itself and not to one of its groups; see
 // Requests::ask().
 [[nodiscard]] std::string encode_question(std::string_view question);
-// Returns nothing if the bytes are a request for a group, or damaged.
+// Reverses encode_question(). Returns nullopt if the bytes are malformed or hold a request for a
+// group.
 [[nodiscard]] std::optional<std::string_view> decode_question(std::string_view bytes);
 
-// The functions of the node that Forwarder and Repeater use.
+// The interface through which Forwarder and Repeater call back into the local node.
 class ForwardRoutes {
  public:
   virtual ~ForwardRoutes() = default;
-  // Serves the request on this node if possible. Otherwise returns false and leaves it unchanged.
+  // Serves the request on this node if possible. If not, returns false and does not modify
+  // `request`.
   [[nodiscard]] virtual bool serve_here(Forwarded& request) = 0;
   // outcome_open() returns true if this node has lost the group's leadership and does not yet know
   // whether its last proposals were committed. Those proposals may need a retry, so later commands
@@ -167,12 +172,13 @@ class Forwarder {
   Forwarder& operator=(const Forwarder&) = delete;
 
   void start(std::unique_ptr<Forwarded> request);
-  // Requeues a command that this node accepted as the leader but that is not in any log. It stays
-  // ahead of later commands of its group. If `first` is true, it goes to the head of the queue, and
-  // nothing is sent until go_on() or the next tick.
+  // Queues a command for a retry. This node accepted the command as the leader, but the command is
+  // not in any Raft log. It will be sent before the group's later commands. With `first`, the
+  // command is put at the head of the queue, and sending waits for go_on() or the next tick.
+  // Without `first`, it is appended, and sending may start at once.
   void take_back(std::unique_ptr<Forwarded> request, bool first);
-  // Resumes sending the group's queued commands, once this node knows the outcome of the proposals
-  // that it made as the leader.
+  // Resumes sending the group's queued commands. A former leader calls this once it knows whether
+  // its last proposals were committed.
   void go_on(GroupId group) { try_first(group); }
   // True while commands of the group are queued here, so that a new one must queue behind them.
   [[nodiscard]] bool has_line(GroupId group) const { return lines_.contains(group); }
@@ -181,7 +187,7 @@ class Forwarder {
   void leader_changed() { retry_at_ = Instant(); }
   // Fails all waiting requests with `status`.
   void refuse_all(const Status& status);
-  // Retries the parked requests and fails those whose deadline has passed.
+  // Retries the requests that wait for a leader, and fails those whose deadline has passed.
   void tick(Instant now);
   [[nodiscard]] size_t parked() const { return parked_.size() + in_lines_; }
   [[nodiscard]] uint64_t sent() const { return sent_; }
@@ -195,8 +201,8 @@ class Forwarder {
     uint64_t probe = 0;  // the id of the probe in flight, or zero
     NodeId guessed;      // the probe's target, if it was not the known leader
     Instant probed_at;
-    // When the queue began to wait until this node, a former leader, knows whether its last
-    // proposals were committed; see outcome_open().
+    // The time at which the queue was paused. A former leader pauses the queue until it knows
+    // whether its last proposals were committed; see outcome_open().
     Instant held_since = Instant::never();
   };
   enum class AttemptResult : uint8_t { kTaken, kSent, kNobody };
@@ -214,12 +220,12 @@ class Forwarder {
   void follow(GroupId group);
   void end_late(Requests& requests, Instant now);
   void maintain_line(GroupId group, Instant now);
-  // Returns how long the first command of a queue may stay without a response before the next
-  // command is sent instead.
+  // Returns the timeout for the probe, the queued command that is sent alone to find the leader.
+  // After this timeout, the next queued command becomes the probe.
   [[nodiscard]] Duration retry_timeout(GroupId group, const Line& line);
   [[nodiscard]] bool is_probe(const Forwarded& request) const;
-  // If `request` is the command that its group's queue is waiting for (the probe), ends that wait
-  // and returns true.
+  // If `request` is its group's current probe (see Line), records that no probe is in flight any
+  // more, and returns true.
   [[nodiscard]] bool end_probe(const Forwarded& request);
   void end(Forwarded& request, const Status& status);
 
@@ -238,22 +244,22 @@ class Forwarder {
   std::shared_ptr<bool> alive_ = std::make_shared<bool>(true);
 };
 
-// Repeater: forwards commands that are deduplicated by this node's session id (kOwnSession), and
-// retries each until it has been applied exactly once. A client of this node therefore sees a
-// leader failover only as a delay.
+// Repeater: forwards the commands that carry this node's session id (kOwnSession), and retries them
+// after failures. The group uses the session id to detect duplicates, so a retry never applies a
+// command twice. A client of this node therefore sees a leader failover only as a delay.
 //
 //   start() --> a slot (state/slots.h) --> sent --> answered: the slot is free
 //                       ^                    |
 //                       +---- waits <--------+-- refused: nothing was done
 //                                            +-- in doubt: the link broke, the node is silent, or
-//                                                another one leads
+//                                                the leader has changed
 //
-// Only the response to the latest attempt counts. Other nodes never forward such a command, and the
-// commands are unordered, so there is no queue as in Forwarder. A command fails with
-// kUnknownOutcome
+// Only the response to the latest attempt counts. A node that receives a command from a Repeater
+// never forwards that command further. The commands need not stay in order, so Repeater, unlike
+// Forwarder, has no queue. A command fails with kUnknownOutcome
 //   - if it is in doubt at its deadline;
 //   - if it was applied, but the leader caught up by snapshot and does not have the result;
-//   - if it is speculative and two leaders died while it ran: it may be what crashes them.
+//   - if two leaders died while executing it speculatively (the command may be the cause).
 
 class Repeater {
  public:
@@ -296,7 +302,8 @@ class Repeater {
   void send(uint32_t number);
   void on_reply(uint32_t number, const Status& status, std::string_view bytes);
   void on_answer(uint32_t number, const ForwardAnswer& answer);
-  // Abandons the current attempt, which may have been applied.
+  // Stops waiting for the current attempt of the command in slot `number`, and records that the
+  // command may have been applied.
   void doubt(uint32_t number, bool is_target_lost);
   void refuse(uint32_t number, const Status& status);
   void end(uint32_t number, const ForwardAnswer& answer);

@@ -24,9 +24,9 @@ Status Founding::begin(bool groups_unknown, Instant now) {
   const bool asks = alone ? is_empty && options_.lone_founder_listens > Duration()
                           : !MUTANT(founds_without_asking);
   if (asks) {
-    // Any groups on this disk come from an interrupted first start, and never acknowledged
-    // anything. They are removed, because if they voted or led now, other founders would conclude
-    // that the cluster has been in use.
+    // Remove any replicas on this disk. They come from an interrupted first start, and never
+    // acknowledged anything. If they voted or led now, the other initial nodes would wrongly
+    // conclude that the cluster has been in use.
     site_.destroy_all();
     has_lived_ = false;
     is_pending_ = true;
@@ -35,7 +35,8 @@ Status Founding::begin(bool groups_unknown, Instant now) {
     }
     return Status::success();
   }
-  // Log damage may have erased a whole group, and there is no other node to ask whether it did.
+  // A damaged log may have lost a whole group. This node is the cluster's only initial node, so it
+  // cannot ask a peer whether a group is missing, and refuses to start.
   if (groups_unknown) {
     return Status(
         Code::kCorrupted,
@@ -62,9 +63,9 @@ std::string Founding::stage() const {
   return bytes;
 }
 
-// Returns true if this node's initial groups are durable. Until then the node must not tell the
-// other founders that it has created them, because a restart would make it begin from scratch. A
-// founder that holds no replicas has nothing to make durable.
+// Returns true if the groups that this node created at bootstrap are durable. The node must not
+// announce the stage "founded" earlier, because a restart would lose those groups. A node without
+// replicas has nothing to make durable.
 bool Founding::has_founded() const {
   return !is_pending_ && (storage_.identity().established || !site_.has_replicas());
 }
@@ -124,10 +125,10 @@ bool Founding::all_are_ready(NodeId founder) {
   return ready_.size() + 1 >= options_.initial.size();
 }
 
-// Adopts a peer's numbers of groups and partitions. All nodes must agree on them, or they would
-// look for the same key in different groups. If the peer already has groups, its numbers win.
-// Otherwise each founder takes the largest numbers that any founder was configured with. Returns
-// false if the numbers cannot be written to disk.
+// Agrees with a peer on the group count and the partition count. Nodes with different counts would
+// look for the same key in different groups. If the peer has already created its groups, this node
+// adopts the peer's counts. Until then, the largest configured counts among the initial nodes win.
+// Returns false if the counts cannot be written to disk.
 bool Founding::agree_on_size(bool has_groups, uint32_t groups, uint32_t partitions) {
   if (!has_groups && size_is_final_) {
     return true;

@@ -2,18 +2,18 @@
 // Founding: bootstraps a new cluster, and lets a node with an empty directory distinguish a new
 // cluster from one that has already run.
 //
-// The replicas that found a cluster are voters from the start, and their logs are complete by
-// definition. That is true only once. A node that has lost its directory looks like a new founder,
-// but it has forgotten entries that it acknowledged, and its vote could elect a leader that lacks
-// them too. So every node announces its stage, and a founder advances only when all other founders
-// have reached its stage:
+// The initial nodes of a cluster (its "founders") may vote at once, although they start with empty
+// logs. This is safe only at the cluster's first start. A node that has lost its directory looks
+// like a new founder, but has forgotten entries that it acknowledged. Its vote could elect a leader
+// that lacks those entries. To tell the cases apart, every node announces one of three stages, and
+// a founder advances only when all other founders have reached its stage:
 //
 //   new       The directory is empty. If all other founders are new or founded, the node creates
-//             its groups. If any node has lived, this node has lost its directory: it creates only
-//             a suspect replica of group 0.
+//             its groups. If any node reports "lived", this node has lost its data: it creates only
+//             a replica of group 0, marked as "suspect" (see below).
 //   founded   The first entries of its groups are durable, but its replicas are inactive. They
 //             start to vote, campaign and serve when all other founders are founded, or when any
-//             node has lived.
+//             node reports "lived".
 //   lived     The replicas may have taken part in elections.
 //
 // So if a founder with an empty directory hears from a node in the stage "lived", the founder must
@@ -48,8 +48,8 @@ class Founding {
    public:
     [[nodiscard]] virtual bool has_replicas() const = 0;
     virtual void destroy_all() = 0;
-    // Creates this node's replicas of a new cluster. `is_late` is true if that happens after
-    // startup, because the node first had to wait for the other founders.
+    // Creates this node's replicas for a new cluster. `is_late` is true if the node had to wait for
+    // other nodes first, so that this call comes after startup.
     virtual void found(bool is_late) = 0;
     // Creates an empty replica of the meta group (group 0), unless there is one. It may not vote
     // until a leader has brought it up to date. Returns false on a disk error.
@@ -64,9 +64,9 @@ class Founding {
   Founding(const Options& options, Storage& storage, Site& site, UniqueFunction<void()> resized)
       : options_(options), storage_(storage), site_(site), resized_(std::move(resized)) {}
 
-  // Called at startup if the data directory does not yet belong to a running cluster (see
-  // Identity::established). Fails if log damage may have erased whole groups and there is no other
-  // node to ask.
+  // Starts the bootstrap. Called at startup if the data directory does not yet belong to a running
+  // cluster (see Identity::established). `groups_unknown` means that log damage may have erased
+  // whole groups. A sole founder then fails, because no peer can tell it what is missing.
   [[nodiscard]] Status begin(bool groups_unknown, Instant now);
   // Handles the bootstrap progress that the node `from` has reported, as encoded by its stage().
   void on_stage(NodeId from, std::string_view bytes);

@@ -12,9 +12,9 @@
 namespace quorate::node {
 namespace {
 
-// The maximum number of event loop iterations by which a group postpones applying entries in favour
-// of replication. A follower needs one iteration to write new entries and another to acknowledge
-// them.
+// A group may postpone applying committed entries, so that it can replicate new entries first. This
+// is the longest delay, in iterations of the event loop. A follower needs one iteration to write
+// new entries and another to acknowledge them.
 constexpr int kSettleWaitsMax = 2;
 
 // An active group gets a tick at least this often, even if Raft needs none, because ticks also time
@@ -105,8 +105,9 @@ void Group::on_persisted(const raft::PersistPoint& point, std::span<const raft::
   after_step();
 }
 
-// Schedules work() only if necessary: most acknowledgements produce no Ready. A group that was idle
-// and gets no ticks is scheduled anyway, because the message may have woken it up.
+// Called after Raft has handled a message. Schedules work() if Raft has output to process (a
+// Ready). If the group was idle and gets no ticks, work() is scheduled even without output, because
+// the message may have made the group active.
 void Group::after_step() {
   if (raft().has_ready() || !gets_ticks()) {
     turns_.mark_dirty(*this);
@@ -243,9 +244,9 @@ Instant Group::next_tick(Instant now) const {
   return leads() ? std::min(next, expiry_.next_check(now, kTickEvery)) : next;
 }
 
-// An idle group needs ticks only if it has background work. For example, bytes_of() returns
-// UINT64_MAX if the WAL cannot read one of the group's entries, and a tick must then start a
-// snapshot to replace that entry.
+// Returns true if the group is active or has background work. That work includes recovery from an
+// unreadable WAL entry (bytes_of() returns UINT64_MAX): a tick starts a snapshot, which makes the
+// entry unnecessary.
 bool Group::wants_ticks() const {
   return !raft().quiet() || pending() != 0 || (leads() && expiry_.has_next()) ||
          gate_->wants_ticks() || taker_.is_requested() || taker_.is_behind() ||
@@ -378,7 +379,7 @@ std::optional<PausedCommand> Group::paused_command() const {
 
 // ---- applying -----------------------------------------------------------------------------------
 
-// Committed entries are applied to the state machine, and their proposers receive the results.
+// The functions in this section apply committed entries and pass the results to the proposers.
 
 void Group::fetch_ahead(int step) {
   if (step == 0) {
@@ -389,8 +390,8 @@ void Group::fetch_ahead(int step) {
   if (step == 1) {
     return raft().prefetch();
   }
-  // Step kFetchToApply prefetches the entry itself. Its payload pointer is read only in later
-  // steps, when that no longer causes a cache miss.
+  // Step kFetchToApply prefetches the next raft::Entry to apply, but does not read it, which would
+  // stall on a cache miss. Later steps find the entry in the CPU cache and read its payload.
   const raft::Entry* const entry = raft().entry_at(applied().next());
   std::string_view payload;
   if (step == kFetchToApply) {
@@ -432,10 +433,10 @@ bool Group::apply(Instant now) {
         break;
       }
     }
-    // Callbacks below may call into Raft and change the log, so hold a reference to the payload.
+    // Keep the payload alive in `held`: applying the entry runs callbacks that may change the log.
     raft::Entry held = log_.extract_entry(*entry);
-    // If this entry was begun in an earlier iteration of the event loop, stop after it. Reads can
-    // only be served between entries, and the next entry may take just as long.
+    // If applying this entry takes several iterations of the event loop, stop once it is done. That
+    // lets waiting reads run, which can only be served between two entries.
     const bool was_begun = !state_.is_between_entries();
     if (!apply_entry(held)) {
       has_more = !state_.is_between_entries();
@@ -475,7 +476,8 @@ bool Group::apply(Instant now) {
   return applied() < log_.commit() && has_more;
 }
 
-// False if the entry halted the replica, or was applied only in part.
+// Returns true if the whole entry was applied. Returns false if the replica has halted, or if a
+// part of the entry is still to be applied.
 bool Group::apply_entry(const raft::Entry& entry) {
   const bool is_watched = guard_.watches(entry.index) && entry.kind == raft::EntryKind::kCommand;
   if (is_watched && state_.is_between_entries() && guard_.must_halt(entry.index)) {
@@ -505,9 +507,10 @@ bool Group::apply_entry(const raft::Entry& entry) {
   return true;
 }
 
-// Applies an entry while the crash guard records the progress, and skips the commands that the
-// operator has listed (Options::skipped). The other commands of the entry must still be applied,
-// because they may have been acknowledged before the crash.
+// Applies an entry that may have crashed the node before. The crash guard records which command is
+// running, so that another crash can be traced to it. Commands in Options::skipped are left out.
+// The entry's other commands must still be applied, because clients may already have been told that
+// they succeeded.
 Status Group::apply_watched(const raft::Entry& entry, state::AnswerSink* proposers) {
   while (!state_.is_occupied() && guard_.skips(entry.index, state_.next_command())) {
     state_.skip_command();
@@ -532,7 +535,8 @@ void Group::halt_after_crashes(const raft::Entry& entry) {
   guard_.on_halt(context_.now);
 }
 
-// Resuming is safe: the replica halted before it began to apply the entry, so its state is intact.
+// Resumes a replica that halted because an entry crashed the node repeatedly. This is safe: the
+// replica halted before it began to apply that entry, so its state is intact.
 bool Group::retry_after_crashes(Instant now) {
   if (!guard_.begin_retry(now)) {
     return false;
@@ -543,8 +547,8 @@ bool Group::retry_after_crashes(Instant now) {
   return true;
 }
 
-// The replica cannot just skip an entry or a snapshot that it fails to apply, because its state
-// would then differ from the other replicas' for ever.
+// Stops this replica because it cannot apply an entry or a snapshot. Skipping that data would make
+// its state differ from the other replicas' for ever.
 void Group::halt(const std::string& why) {
   stop_work();
   state_.set_halted(true);

@@ -37,7 +37,7 @@
 
 namespace quorate::node {
 
-// A copy of a replica's status, for status pages, metrics and checkers.
+// A copy of a replica's status, for status pages, metrics and invariant checks.
 
 struct GroupView {
   GroupId group;
@@ -108,8 +108,8 @@ class StateCheck {
 
   // ---- follower ---------------------------------------------------------------------------------
   // Saves the leader's digest, to be compared when this replica has applied the same index. Returns
-  // false if the leader's log ends before this replica's commit index at startup, which proves that
-  // the leader has lost committed entries.
+  // false if the leader has lost committed entries: its log ends before the commit index that this
+  // replica found on disk at startup.
   [[nodiscard]] bool expect(const StateMark& mark);
   [[nodiscard]] bool waits_for(Index applied) const { return expected_.applied == applied; }
   // Compares `digest` with the leader's digest that expect() has saved. REQUIRES: waits_for() is
@@ -148,8 +148,8 @@ class Group final : public Ticked, private SnapshotInstaller::Owner {
    protected:
     ~Owner() = default;
   };
-  // References to the rest of the node. The constructor passes each component of the group only
-  // those that it needs.
+  // References to the rest of the node. Each component of the group receives only the references
+  // that it needs.
   struct Wiring {
     Owner& owner;
     GroupLog::Parts log;
@@ -180,8 +180,8 @@ class Group final : public Ticked, private SnapshotInstaller::Owner {
   [[nodiscard]] Status transfer(NodeId target);
   [[nodiscard]] Status transfer_at_once(NodeId target);
   void wake(Instant now);
-  // Tries again to propose an entry that is waiting for other nodes to drop their cached copies
-  // (cache_gate.h). It is called, for example, when a node acknowledges an invalidation.
+  // Retries a write that cannot be proposed until other nodes have dropped the affected values from
+  // their caches (cache_gate.h). Called, for example, when a node acknowledges an invalidation.
   void go_on();
   void on_link(NodeId peer, bool up, Instant now);
   // Stops applying the log and serving requests; see GroupState::is_halted(). `why` is a message
@@ -215,7 +215,7 @@ class Group final : public Ticked, private SnapshotInstaller::Owner {
   // True if apply_committed() would do anything.
   [[nodiscard]] bool wants_settle(Instant now) const;
   // Applies committed entries and responds to callers. Returns true if work remains for the next
-  // turn.
+  // iteration of the event loop.
   [[nodiscard]] bool apply_committed(Instant now);
   // Returns true if apply_committed() may be postponed to the next iteration of the event loop, in
   // favour of work that other nodes wait for. It returns true at most twice in a row.

@@ -21,7 +21,8 @@ raft::Entry entry_of(wal::Record& record) {
 
 }  // namespace
 
-// If the followers are up to date, the leader takes a fast path that needs no Ready.
+// Proposes a command. If the followers are up to date, a fast path sends and appends the entry
+// directly, without going through Raft's batch of pending work (Ready).
 Result<Index> GroupLog::propose(Buffer payload, Stamp at, Instant now) {
   storage_.wal().fetch_ahead(id_);
   raft::SingleAppend append;
@@ -99,7 +100,7 @@ const raft::Entry* GroupLog::read_back(Index next, Instant now) {
   ++context_.counters.log_reads;
   Result<std::vector<wal::Record>> records = storage_.wal().read(id_, next, commit_, kReadBytes);
   if (!records.ok()) {
-    // Raft fetches the entry from a peer, and applying continues from there.
+    // Applying pauses at the unreadable entry until Raft has fetched a copy from a peer.
     on_unreadable(next, records.status(), now);
     return nullptr;
   }
@@ -163,8 +164,8 @@ void GroupLog::answer_reads(Instant now) {
 }
 
 // Handles a failed WAL read. A corrupted entry is reported to Raft, which fetches it from a peer.
-// kUnavailable means an I/O error on an entry that no other node has: the node then stops, and
-// tries to read the entry again at its next start. Any other status is ignored.
+// kUnavailable means that the disk could not read the cluster's only copy of the entry. This node
+// then stops, and retries the read at its next start. Any other status is ignored.
 void GroupLog::on_unreadable(Index index, const Status& status, Instant now) {
   if (status.code() == Code::kUnavailable) {
     storage_.fail(status.saying("entry " + std::to_string(index.value()) + " of group " +

@@ -49,7 +49,8 @@ class GroupLog {
   // Handles an append on a follower without building a Ready. Returns false if that fast path does
   // not apply; the caller must then pass the append to Raft as an ordinary message.
   [[nodiscard]] bool accept(const raft::SingleAppend& append, NodeId from, Instant now);
-  // Sends the messages of the Ready, and appends its entries and state to the WAL.
+  // Performs the I/O that Raft requests in `ready`: sends the messages, and appends the log entries
+  // and Raft's persistent state to the WAL.
   void carry_out(raft::Ready& ready);
   void on_persisted(const raft::PersistPoint& point, std::span<const raft::Message> after,
                     Instant now);

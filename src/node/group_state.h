@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// GroupState: the state machine of one replica, its applied index, and whether it may be read.
+// GroupState: the state machine of one replica, its applied index, and whether it may be read. Its
+// methods use these terms:
 //
 //   whole               the machine is usable: it is neither halted nor being rebuilt
 //   between entries     it is exactly at applied(); otherwise part of the next entry is applied
@@ -25,10 +26,10 @@ namespace quorate::node {
 
 // GroupTime: the clock of one group, which keeps running across leader changes.
 //
-// The timestamps of a group never decrease. The newest one may be ahead of this node's clock, if
-// the previous leader's clock was ahead. Stopping the time until the clock catches up would let
-// keys outlive their TTL. So the time continues from the newest timestamp, 1/8 slower than the
-// clock, until the clock has caught up.
+// The timestamps of a group never decrease. The newest timestamp may be ahead of this node's wall
+// clock, if the previous leader's clock was ahead. Freezing the group's time until the wall clock
+// catches up would let keys outlive their TTL. So the group's time continues from the newest
+// timestamp, and runs 1/8 slower than the wall clock until the two meet.
 class GroupTime {
  public:
   // Records the timestamp of a log entry. `now` is when this replica learned of it.
@@ -73,9 +74,9 @@ class Slices final : public state::Pace, private state::Yielder, private Fiber::
   bool may_go_on() override { return !is_stepping_ && has_time(); }
   // While this is set, the time slice ends after each command, so commands are applied one by one.
   void set_stepping(bool is_stepping) { is_stepping_ = is_stepping; }
-  // Starts or resumes `work`. Returns true if it has finished, and false if it has paused. When
-  // resumed work finishes, the slice ends too, so that waiting reads are served before the next
-  // long command starts.
+  // Starts or resumes `work`. Returns true if the work has finished, and false if it has paused.
+  // Work that finishes after a pause also ends the current time slice, so that waiting reads are
+  // served before the next long command starts.
   bool carry_out(state::LongWork& work) override;
   // Aborts paused work, if there is any. The work is resumed, and each of its calls to
   // maybe_yield() returns false, which tells it to give up.
@@ -140,8 +141,8 @@ class GroupState {
   }
   // Skips the command at next_command() without applying it. REQUIRES: !is_occupied().
   void skip_command() { ++in_entry_; }
-  // Makes sure that the group's clock (GroupTime) is not behind the newest applied timestamp at the
-  // instant `now`.
+  // Advances the group's clock (GroupTime) to the newest applied timestamp, if the clock is behind.
+  // `now` is the current time.
   void learn_time(Instant now) { time_.learn(stamp_, now); }
   // Sets the applied index and the timestamp, after the machine was restored from a snapshot.
   void jump_to(Position at, Instant now) {

@@ -45,9 +45,9 @@ void HomeCalls::submit(HomeCall call) {
   tell(id, std::move(finished));
 }
 
-// Tries to serve only the request that was just queued. Returns true if that may have unblocked
-// others. Scanning the whole queue on every submit would be quadratic: thousands of requests may be
-// waiting, for example for unsaved values to be written back, and as many may arrive at once.
+// Tries to serve the request that was just queued. Returns true if the caller must scan the whole
+// queue, because other requests may now be able to proceed. Scanning on every submit would take
+// quadratic time, and thousands of requests may be queued, for example during a slow write-back.
 bool HomeCalls::begin(GroupId id, Group& group, Queue& finished) {
   const auto newest = std::prev(group.queue.end());
   const HomeRequest& request = newest->request;
@@ -138,9 +138,9 @@ bool HomeCalls::pass(GroupId id, Group& group, Queue& finished) {
     const Step step = serve(id, group, at, blocked.contains(at->request.key), finished);
     has_changed = has_changed || step == Step::kChanged;
     if (step == Step::kWaits && at->is_open) {
-      // This write has begun to invalidate cached copies, so later writes of the key must wait for
-      // it. In contrast, a write that is still waiting for a client's short lock ("claim") on the
-      // key blocks nothing, because a later write may be the one that releases the lock.
+      // This write has begun to invalidate cached copies, so later writes of the key must wait. A
+      // write that is only waiting for a client to unlock the key must not block later writes,
+      // because one of them may release that lock (the "claim").
       blocked.insert(at->request.key);
     }
     at = next;
@@ -203,10 +203,10 @@ bool HomeCalls::try_change(GroupId id, Waiting& waiting, Instant now) {
   const HomeRequest& request = waiting.request;
   const Stamp wall = ports_.wall();
   const HomeStore::Readiness readiness = store_.check(id, request, wall);
-  // A write-back ("dirty") value exists only on this node until it is saved. If the leader changes,
-  // this node needs time to save the value before the new leader serves the key. A new leader waits
-  // for the cache lease duration that it finds in the log. So accept such a value only once that
-  // duration is in the log, which may_be_kept() checks.
+  // Delay a write-back ("dirty") value until the cache lease duration is in the Raft log, which
+  // may_be_kept() checks. Such a value exists only on this node until it is saved. After a leader
+  // change, the new leader waits for the logged duration before it serves the key, and this gives
+  // the old leader time to save the value.
   if (readiness == HomeStore::Readiness::kBusy || (request.is_dirty() && !ports_.may_be_kept(id))) {
     return false;
   }

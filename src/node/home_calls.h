@@ -1,16 +1,17 @@
 // SPDX-License-Identifier: Apache-2.0
-// HomeCalls: the queue of requests for unlogged values, which are cache entries that are not
-// replicated and live only in the memory of their group's leader, the "home"
-// (coherence/home_store.h). A request waits until this node leads the group under a valid lease and
-// the cache leases that earlier leaders granted have expired. A write also waits until no other
-// node can serve the old value from its cache.
+// HomeCalls: the queue of requests for unreplicated cache values. These values are not in the Raft
+// log. They exist only in the memory of the group's leader, their "home" (coherence/home_store.h).
+//
+// A request first waits until this node has a valid leader lease. Next, it waits until the cache
+// leases that earlier leaders granted have expired. A write also waits until no other node can
+// serve the old value from its cache.
 //
 //   submit() --> leading? --> ready? --> holders have dropped the key? --> apply --> done
 //                 ^            ^             ^
 //                 +------------+-------------+---- advance(): time has passed, or a message came
 //
-// Changes of one key keep their order. If the node stops leading the group, its values are dropped
-// and the waiting requests go to the new leader.
+// Changes of one key keep their order. If this node stops leading a group, it drops the group's
+// unreplicated values and forwards the waiting requests to the new leader.
 #pragma once
 
 #include <cstddef>
@@ -44,20 +45,22 @@ struct HomeCall {
   state::Done done;
 };
 
-// The functions of the node that Caching needs. NodeCache and the tests implement them.
+// The interface through which the class Caching calls its node. NodeCache and tests implement it.
 class CachingPorts : public coherence::Leadership {
  public:
   virtual void send(NodeId peer, const coherence::Message& message) = 0;
   // Sends a query to the group's leader. The response starts with a coherence::Fill.
   virtual void fetch(const state::Query& query, state::Done done) = 0;
-  // Sends the leader a write of an unreplicated cache value. The write bypasses the Raft log.
+  // Forwards a write of an unreplicated cache value to the leader. The write bypasses the Raft log.
   virtual void change(const state::Query& request, state::Done done) = 0;
-  // Retries the group's log entries that wait for cached copies to be invalidated (cache_gate.h).
+  // A log entry may be held back until cached copies of its keys are invalidated (cache_gate.h).
+  // This function retries such entries of the group.
   virtual void go_on(GroupId group) = 0;
   [[nodiscard]] virtual bool leads(GroupId group) const = 0;
-  // knows_earlier_leaders() returns true once this node knows when the cache leases granted by
-  // earlier leaders expire. may_be_kept() returns true if other nodes may cache the group's
-  // responses. REQUIRES, for both: this node leads the group under a valid lease.
+  // Earlier leaders may have granted cache leases. knows_earlier_leaders() returns true once this
+  // node knows the expiry time of those leases.
+  // may_be_kept() returns true if other nodes may cache the group's responses.
+  // REQUIRES, for both: this node leads the group under a valid lease.
   [[nodiscard]] virtual bool knows_earlier_leaders(GroupId group) = 0;
   [[nodiscard]] virtual bool may_be_kept(GroupId group) = 0;
   // Returns where the values of a cache region are stored, according to the group's applied state.
@@ -79,8 +82,9 @@ class HomeCalls {
   void submit(HomeCall call);
   void advance(GroupId group);
   void advance_all();
-  // Called when this node becomes the leader of the group in `term`, or, with a zero `term`, loses
-  // the leadership. Returns the waiting requests.
+  // Drops the group's unreplicated values after a change of leadership, and returns the waiting
+  // requests for resubmission. `term` is the term in which this node now leads, or zero if it does
+  // not lead.
   [[nodiscard]] std::vector<HomeCall> restart(GroupId group, Term term);
   [[nodiscard]] bool empty() const { return count_ == 0; }
   [[nodiscard]] coherence::HomeStore& store() { return store_; }
@@ -105,8 +109,8 @@ class HomeCalls {
   enum class Step : uint8_t { kWaits, kServed, kChanged };
 
   [[nodiscard]] bool may_serve(GroupId id, Group& group, Instant now);
-  // Goes through the group's queue once, and moves the requests that it can answer to `finished`.
-  // Returns true if a value changed, so that another pass may serve more.
+  // Scans the group's queue once, serves the requests that are ready, and moves them to `finished`.
+  // Returns true if a request has changed a cache value, which may unblock the remaining requests.
   [[nodiscard]] bool pass(GroupId id, Group& group, Queue& finished);
   [[nodiscard]] bool begin(GroupId id, Group& group, Queue& finished);
   // Serves one request if possible, and moves it to `finished`. `is_blocked` is true if an earlier

@@ -28,9 +28,8 @@ std::vector<GroupId> LogRetention::set_readers(Readers readers, uint64_t bytes_m
 }
 
 // Returns true if a log reader (a backup or an archiver) still needs an entry up to `through`. A
-// reader whose next entry is already compacted is ignored, because the entries after the gap are
-// useless to it. If it were counted, an archiver that has gone away would make the log grow to its
-// limit again and again.
+// reader whose next entry is already compacted is ignored, because it cannot continue past the gap.
+// Without this rule, an abandoned archiver would make the log grow to its limit again and again.
 bool LogRetention::is_needed(GroupId group, Index through) const {
   if (!readers_.has_value()) {
     return true;
@@ -41,9 +40,9 @@ bool LogRetention::is_needed(GroupId group, Index through) const {
   });
 }
 
-// Compacts the entries that no reader needs. If an unreadable entry keeps the WAL from freeing its
-// segments (bytes_of() is then UINT64_MAX), the readers are ignored and all retained entries are
-// compacted.
+// Compacts the log entries that no backup or archiver needs. There is one exception: if bytes_of()
+// returns UINT64_MAX, an unreadable entry keeps the WAL from freeing disk space. All retained
+// entries are then compacted, even those that are still needed.
 void LogRetention::compact_unneeded(GroupId group) {
   while (groups_.contains(group) && (wal_.bytes_of(group) == UINT64_MAX ||
                                      !is_needed(group, groups_[group].points.front().index))) {

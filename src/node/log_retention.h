@@ -2,9 +2,9 @@
 // LogRetention: keeps log entries on disk after a snapshot has replaced them, until the backups and
 // archivers that still need them have read them.
 //
-// Raft compacts its log as usual and never sees the retained entries. Only the compaction of the
-// WAL is postponed. The WAL is always compacted up to the index of some snapshot (a "point" below),
-// because the term at that index is known.
+// Raft treats the retained entries as compacted, and never sees them again. Only their removal from
+// the WAL on disk is postponed. Compacting the WAL requires the term of the last removed entry, so
+// it always stops at the index of a snapshot, whose term is known. Such an index is a "point":
 //
 //   | compacted |   retained for readers   | needed by Raft |
 //                       ^ point            ^ point: the newest snapshot
@@ -31,8 +31,9 @@ class LogRetention {
   LogRetention(wal::Wal& wal, bool awaits_readers)
       : wal_(wal), readers_(awaits_readers ? std::nullopt : std::optional(Readers())) {}
 
-  // Called when a durable snapshot covers the log through `index`. Compacts the log now, or once no
-  // reader needs it. REQUIRES: the log has this entry, with this term.
+  // Called when a durable snapshot covers the log through `index`. Removes those entries from the
+  // WAL as soon as no backup or archiver needs them. REQUIRES: the log has an entry at `index`, and
+  // its term is `term`.
   void release(GroupId group, Index index, Term term);
   // Must be called when the group's log was removed, or replaced by a snapshot from its leader.
   void forget(GroupId group) { groups_.erase(group); }

@@ -47,8 +47,8 @@ Result<std::unique_ptr<Node>> Node::open(const World& world, const Options& opti
   return node;
 }
 
-// Some members receive references to members that are constructed after them. Their constructors
-// must only store these references, not use them.
+// Some data members receive references to other data members that are not constructed yet. A
+// constructor may store such a reference, but must not use it.
 Node::Node(const World& world, Options settings)
     : net_(world.net),
       options_(std::move(settings)),
@@ -74,8 +74,8 @@ Node::Node(const World& world, Options settings)
   }
 }
 
-// Waiting requests are failed first, while all members still exist, because their callbacks may use
-// the node.
+// The callbacks of waiting requests may use the node. So shut_down() fails these requests before
+// any data member is destroyed.
 Node::~Node() {
   shut_down();
   if (options_.crash_file != nullptr) {
@@ -89,9 +89,9 @@ void Node::shut_down() {
   replicas_.for_each([](Group& each) { each.abandon(); });
 }
 
-// Rejects a command that needs a newer data format than the cluster has enabled. The check is made
-// on the node that the client is connected to, because the leader may not know yet that the upgrade
-// was finalized.
+// Rejects a command that needs a newer data format than the cluster has enabled. The node that the
+// client is connected to makes this check. The group's leader could wrongly reject the command,
+// because it may not know yet that the new format has been enabled.
 void Node::propose(const state::Command& command, state::Done done) {
   if (command.level > context_.active_level && !MUTANT(newer_commands_need_one_node)) {
     return done(
@@ -143,7 +143,8 @@ void Node::turn() {
   context_.reads_took = Duration();
   replicas_.replace_diverged();
   turns_.rounds().begin_turn(context_.now);
-  // Until all founders of a new cluster are ready, no group may run, not even a sole voter.
+  // In a new cluster, no group may run until all initial nodes (the founders) have created their
+  // groups. This applies even to a group with a single voter.
   if (!founding_.awaits_founders()) {
     turns_.advance(turns_.is_crowded());
   }
@@ -157,8 +158,9 @@ void Node::turn() {
       [this](GroupId id) { return group(id) != nullptr && group(id)->state().is_occupied(); });
 }
 
-// Frames are sent before the flush, so that the followers' disks work in parallel with ours.
-// Returns true if there was anything to send or to write.
+// Sends the queued messages to the peers, and then starts a WAL flush. This order lets the
+// followers write to disk in parallel with this node. Returns true if there was anything to send or
+// to write.
 bool Node::send_and_flush() {
   wal::Wal& wal = storage_.wal();
   const bool is_awaited = !outboxes_.empty() || (!flushes_.is_under_way() && wal.dirty());
@@ -192,9 +194,8 @@ void Node::flushed(const Status& status, bool has_groups) {
   if (!failure().ok()) {
     return flushes_.clear();
   }
-  // Record in the identity file that this directory belongs to a running cluster, before anything
-  // is acknowledged. Otherwise the next start could create the groups from scratch and lose
-  // acknowledged entries.
+  // Before acknowledging any entry, mark the data directory as established in its identity file.
+  // Without that mark, a restart could bootstrap the groups again and lose acknowledged entries.
   if (!identity().established && has_groups && !founding_.is_pending()) {
     if (const Status stored = storage_.establish(); !stored.ok()) {
       return storage_.fail(stored);
@@ -237,10 +238,10 @@ void Node::tick() {
   ticks_.arm(requests_.is_idle() && !caching_.has_calls());
 }
 
-// Checks whether the log timestamps of any local replica are far ahead of the cluster's clock.
-// After a start, the result is kUnknown until the replicas have caught up with their leaders and so
-// have seen the newest timestamps. This wait is skipped if a live peer already reports a result of
-// its own, which is_skewed_with() takes into account.
+// Checks whether the log timestamps of any local replica are far ahead of the cluster's clock. Just
+// after this node starts, its replicas may lack the newest entries, so the result is kUnknown until
+// they have caught up. This wait is skipped if a live peer already has a result, because
+// is_skewed_with() takes that peer's result into account.
 NodeReport::Timestamps Node::judge_timestamps() const {
   using enum NodeReport::Timestamps;
   const bool is_informed = is_clock_skewed_.has_value() || peers_.has_live_peer_with(kCurrent) ||
@@ -263,8 +264,8 @@ NodeReport::Timestamps Node::judge_timestamps() const {
 }
 
 // Returns true if the cluster's time must be treated as wrong. `own` is the result of
-// judge_timestamps(). While that is kUnknown, a restarted node assumes that the time is wrong. A
-// node of a new cluster does not, because there are no earlier timestamps that could be ahead.
+// judge_timestamps(). kUnknown counts as wrong only after a restart, because a new cluster has no
+// earlier log timestamps that could be ahead of the clock.
 bool Node::is_skewed_with(NodeReport::Timestamps own) const {
   using enum NodeReport::Timestamps;
   return own == kAhead || (own == kUnknown && is_restarted_) || context_.clock.is_skewed() ||
@@ -272,8 +273,8 @@ bool Node::is_skewed_with(NodeReport::Timestamps own) const {
 }
 
 void Node::check_clock_skew() {
-  // judge_timestamps() visits every group, and there may be thousands. So while all is well, it
-  // runs at this interval and not with every heartbeat.
+  // judge_timestamps() visits every group, and there may be thousands. So while its result is
+  // kCurrent, it runs only at this interval, not with every heartbeat.
   constexpr Duration kJudgeInterval = Duration::millis(500);
   NodeReport::Timestamps& own = peers_.own_report().timestamps;
   if (own != NodeReport::Timestamps::kCurrent || context_.now >= judge_timestamps_at_) {
@@ -302,9 +303,9 @@ void Node::beat() {
   peers_.own_report().write_rate_max = storage_.backlog().write_rate_max(context_.now);
   peers_.send_heartbeats(founding_.stage(), founding_.has_lived());
   turns_.release_held();
-  // A leader with a hung disk still sends heartbeats, so its followers do not depose it, and it
-  // must step down itself. If all disks are slow, another leader would be no faster. So it steps
-  // down only if the followers have committed entries that this disk has not written yet.
+  // A leader with a hung disk must step down, because its heartbeats still prevent an election. The
+  // disk counts as hung only if a quorum has committed entries that this node is still flushing.
+  // Without that evidence, all disks may be slow, and another leader would be no faster.
   const auto is_behind = [this](const Flushes::Waiting& waiting) {
     const Group* const here = group(waiting.group);
     return here != nullptr && here->leads() && here->raft().commit() >= waiting.point.last;
@@ -394,7 +395,7 @@ void Node::on_item(NodeId from, const rpc::Item& item) {
       break;
     case rpc::ItemKind::kRemoved:
       peers_.on_removed();
-      // Wake the idle groups, which exchange no Raft messages and so may have missed the removal.
+      // This node was removed from the cluster. Wake its idle groups, which may not have noticed.
       replicas_.on_peer_changed(from);
       break;
     default: ++context_.counters.messages_bad; break;
@@ -438,8 +439,8 @@ void Node::remove_peer(NodeId peer) {
 void Node::on_resized() {
   replicas_.make_room(identity().groups);
   listeners_.notify_of_size();
-  // The waiting requests were routed with the old number of groups. None has left this node, so it
-  // is safe to reject them.
+  // The waiting requests were routed with the old number of groups. Rejecting them is safe, because
+  // they have not been sent to another node yet.
   requests_.refuse_waiting(Status(
       Code::kUnavailable, "this node has just learned the cluster's number of groups; retry"));
 }

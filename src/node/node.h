@@ -4,17 +4,17 @@
 // a "turn".
 //
 //   frames, proposals, disk completions, timers       mark groups dirty (Turns)
-//   turn():  work() of each dirty group               step Raft, collect Readys
+//   turn():  work() of each dirty group               step Raft, collect its output
 //            send_and_flush()                         one frame per peer (PeerOutboxes); then one
 //                                                     write and one sync for all groups (Storage)
 //            apply_committed() of each dirty group    apply and respond (no peer waits for this)
-//   flushed(): on_persisted() of each group in it     acknowledgements go out, commits advance
+//   flushed(): on_persisted() of each flushed group   acknowledgements go out, commits advance
 //   tick(), beat()                                    timeouts (Ticks); heartbeats (Peers)
 //
 // Invariants:
 //   1. messages that depend on durability leave only after the flush that covers them (Flushes).
 //   2. after a failed flush nothing is acknowledged any more: the node stops (failure()). It also
-//      stops when a snapshot that is being installed cannot be read: its machine is incomplete.
+//      stops if it cannot read a snapshot during installation, which leaves partial state behind.
 //   3. only Turns and Ticks keep pointers to groups across turns. Replicas::destroy() removes them.
 #pragma once
 
@@ -87,8 +87,9 @@ class Node final : public state::Proposer,
   [[nodiscard]] uint32_t groups() const override { return identity().groups; }
   [[nodiscard]] GroupId group_of_slot(uint16_t slot) const override;
 
-  // Tells the node that an upgrade to this format level has been finalized, so that it accepts
-  // newer commands even before its replica of the meta group has applied that entry.
+  // Tells the node that the cluster has finalized an upgrade to the format `level`. The node then
+  // accepts commands of that level, even if its replica of the meta group has not applied the
+  // upgrade yet.
   void activate_level(uint8_t level) {
     context_.active_level = std::max(context_.active_level, level);
   }

@@ -45,14 +45,14 @@ class GroupGate final : public CacheGate {
 
   // True once this leader knows when the cache leases of earlier leaders expire.
   [[nodiscard]] bool know_earlier_leaders();
-  // Returns true if other nodes may cache responses of the group. REQUIRES: this replica leads
-  // under a valid lease.
+  // Returns true if this leader can now allow other nodes to cache the group's responses. REQUIRES:
+  // this replica is the leader and holds a valid Raft leader lease.
   [[nodiscard]] bool may_be_kept(Instant now);
 
  private:
   struct Passage {
-    // True once the cached values that the waiting entry changes are being invalidated. `ticket`
-    // identifies that invalidation.
+    // Before an entry is proposed, the cached values that it changes must be invalidated. `is_open`
+    // is true once that invalidation has started, and `ticket` identifies it.
     bool is_open = false;
     uint64_t ticket = 0;
   };
@@ -80,14 +80,15 @@ void GroupGate::restart(Instant now) {
   handover_.end();
   caching_.restart(group_.id(), group_.leads() ? group_.raft().term() : Term(), now);
   term_ = OfTerm();
-  // Record when this node became the leader. Earlier leaders granted all their cache leases before
-  // now, even those granted during the election. So all of them expire within one lease duration
+  // Record when this node became the leader. An earlier leader may have granted cache leases until
+  // the election ended, but not later. So all old cache leases expire within one lease duration
   // from now.
   term_.leads_since = group_.leads() ? context_.clock.now() : Instant();
 }
 
-// A new leader must call may_pass() for every entry until it knows whether earlier leaders granted
-// cache leases. They may have done so even if caching is off on this node.
+// Returns true if entries must be checked with may_pass() before they are proposed. A new leader
+// checks all entries until it knows whether earlier leaders granted cache leases. Such leases may
+// exist even if caching is off on this node.
 bool GroupGate::is_guarded() const {
   return !term_.is_known || caching_.home().watches(group_.id());
 }
@@ -134,8 +135,8 @@ void GroupGate::on_applied() {
   }
 }
 
-// The group's log records the longest lease that any leader has granted. A new leader knows this
-// value once it has applied an entry of its own term.
+// The group's log records the longest duration of any cache lease granted so far. A new leader's
+// copy of this value is up to date once the leader has applied an entry of its own term.
 bool GroupGate::know_earlier_leaders() {
   if (term_.is_known) {
     return true;
@@ -191,8 +192,8 @@ void GroupGate::write_fill(const WaitingRead& read, Stamp time, std::string& ans
   coherence::Fill fill;
   const state::Hosted* const machine = group_.machine().service(read.service);
   std::string_view query = read.body;
-  // Allow caching only if this leader holds a valid Raft lease, and the sender routed the query
-  // with up-to-date routing settings (state/routing.h).
+  // The response may be cached only if this node holds a valid Raft leader lease. Also, the sender
+  // must have routed the query by the region's current settings (state/routing.h).
   if (group_.machine().is_current(state::take_routing(query)) && caching_.may_keep(read.keeper) &&
       machine != nullptr && group_.raft().lease_read(now).has_value()) {
     const std::optional<coherence::Keepable> keepable =
@@ -242,8 +243,8 @@ void GroupGate::tick(Instant now) {
   if (const NodeId heir = handover_.tick(store, group_.id(), now); !heir.none()) {
     (void)group_.transfer_at_once(heir);
   }
-  // Write-back caches accept no new unsaved values while a leadership transfer is being prepared or
-  // is in progress. This call lifts that block if the transfer has failed.
+  // During a leadership transfer and its preparation, write-back caches accept no new dirty values.
+  // If the transfer has failed, this call lets them accept dirty values again.
   store.hand_over(group_.id(), handover_.is_saving() || group_.raft().transferring());
 }
 

@@ -93,8 +93,8 @@ class NodeCache final : private CachingPorts {
   NodeCache(Context& context, const Parts& parts, state::Proposer& proposer,
             const state::Registry& registry, uint64_t incarnation);
 
-  // Creates the CacheGate of `group`. It is called from the group's constructor, so it must not use
-  // the group yet.
+  // Creates the CacheGate of `group`. The group's constructor calls make_gate(), so make_gate()
+  // must not use the group yet.
   [[nodiscard]] std::unique_ptr<CacheGate> make_gate(Group& group);
   [[nodiscard]] Caching& protocol() { return caching_; }
 

@@ -20,16 +20,15 @@
 
 namespace quorate::node {
 
-// The options of a node's cache.
-
 using TouchedKeys = coherence::TouchedLines;
 
+// The options of a node's cache.
 struct CacheOptions {
   // The rules that say which responses may be cached. If empty, caching is off.
   coherence::Rules rules;
-  // The lock that protects this node's cache if other threads of the program read it; otherwise
-  // null. Those threads cannot read the state machines directly, so if this is set, the node also
-  // caches data of the groups that it leads.
+  // The lock for this node's cache, or null if no other thread reads the cache. Other threads
+  // cannot read the state machines directly. So if the lock is set, the node caches data for them
+  // even from the groups that it leads.
   coherence::Exclusion* shared = nullptr;
 
   // Returns the keys that a command may change. If there are no rules, it assumes all keys.
@@ -51,9 +50,10 @@ struct Peer {
 // that expensive requests can be throttled (pacer.h). For example, a short APPEND may copy a large
 // value.
 //
-// The Test functions are called for every request, so they must be fast. The Estimate functions may
-// be called while a long command is paused halfway, when only lookups of single records are safe.
-// Range scans are therefore never estimated during such a pause.
+// The functions of type Test are called for every request, so they must be fast. Those of type
+// Estimate read the state machine, possibly while a long command is paused halfway. Only lookups of
+// single records are safe then, so an estimate that needs a range scan (`is_search`) is never made
+// during such a pause.
 struct Costs {
   using Test = bool (*)(std::string_view request);
   using Estimate = uint64_t (*)(std::string_view request, const state::Hosted& machine, Stamp now);
@@ -84,18 +84,19 @@ struct CommandId {
 
 struct Options {
   NodeId id;
-  // The founders of a new cluster, including this node. Ignored if the data directory already
-  // belongs to a cluster.
+  // The initial members (founders) of a new cluster, including this node. Ignored if the data
+  // directory already belongs to a cluster.
   std::vector<Peer> initial;
-  // If this node is the only founder, it waits this long before it creates the cluster. If another
-  // node connects meanwhile, the cluster must already exist, which means that this node has lost
-  // its data directory.
+  // If `initial` lists only this node, the node waits this long before it creates the cluster. The
+  // wait detects a lost data directory: if another node connects meanwhile, the cluster already
+  // exists.
   Duration lone_founder_listens;
   // Addresses of nodes of an existing cluster to join, as an alternative to `initial`.
   std::vector<std::string> seeds;
   uint64_t cluster_id = 1;
   uint32_t groups = 12;
-  // The default keyspace is stored in groups 1 to `partitions`. Zero means all groups.
+  // The number of Raft groups over which the default keyspace is sharded, starting with group 1.
+  // Zero means all groups.
   uint32_t partitions = 0;
   uint32_t replication_factor = 3;
   // The version of this program. If set, it is recorded in the data directory.
@@ -103,10 +104,9 @@ struct Options {
   raft::Options raft;  // id, priority and seed are set per group
   wal::Options wal;
   std::string snapshot_directory = "snapshots";
-  // A group takes a snapshot when its log has grown by this many bytes, or by the size of its state
-  // if that is larger. So a restart never replays a log that is much larger than the state.
+  // A group's log must grow by at least this many bytes before the group takes a snapshot.
   uint64_t snapshot_log_bytes = 64ull * 1024 * 1024;
-  // The log must also reach this percentage of the state's size before a snapshot is taken. The
+  // A group takes a snapshot only once its log has reached this percentage of its state's size. The
   // simulator sets 0, to take frequent snapshots.
   uint64_t snapshot_machine_percent = 100;
   // If true, the log is not compacted until LogRetention::set_readers() has said which entries the
@@ -128,16 +128,17 @@ struct Options {
   CacheOptions cache;
   // Estimates the cost of requests for throttling. If not set, only a request's size counts.
   std::optional<Costs> costs;
-  // If set, a replica that has had no leader for a few seconds serves this service's reads from its
-  // own, possibly stale, state instead of failing them. Only reads with ReadMode::allows_minority
-  // are affected.
+  // The service, if any, whose reads stay available without a quorum. A replica that has had no
+  // leader for a few seconds serves them from its own, possibly stale, state. This applies only to
+  // reads with ReadMode::allows_minority.
   std::optional<state::ServiceId> minority_reads;
   Duration tick = Duration::millis(5);
   uint64_t seed = 1;
   // Identifies the current boot of the machine, and so the epoch of its monotonic clock. 0 if
   // unknown.
   uint64_t boot = 0;
-  // If this is null, crashes are not counted (crash_guard.h). It must outlive the node.
+  // The file in which crashes are counted (crash_guard.h). It must outlive the node. Null turns the
+  // counting off.
   CrashFile* crash_file = nullptr;
   // Committed commands that the operator has chosen to skip, because they crash the node. All
   // replicas of a group must skip the same commands.

@@ -18,9 +18,9 @@ std::string_view without_prefixes(const state::Command& command) {
   return state::without_stand_in(state::without_routing(command.body));
 }
 
-// The minimum time that must remain until a request's deadline when the request leaves a queue.
-// With less time left, the request is rejected: it might time out in flight, and its outcome would
-// then be unknown. The minimum is capped at half of the request's timeout.
+// A request may leave a queue only if at least this much time remains until its deadline. Otherwise
+// it is rejected, because a timeout in flight would leave its outcome unknown. The required time is
+// never more than half of the request's timeout.
 //
 // kTimeToCommit applies to the leader's queue (kLog). kTimeToEnd applies to the other queues, and
 // is longer because a command may have to wait again at the leader.
@@ -98,8 +98,8 @@ uint64_t Pacer::work_of(const state::Command& command) {
       !costs->may_copy(without_prefixes(command))) {
     return size;
   }
-  // Read the state even if a long command is paused: a replica that is busy with one heavy command
-  // must still recognise the next as heavy.
+  // The estimate needs the state machine. Read it even while a long command is paused, or heavy
+  // commands that arrive during that pause would not be recognized as heavy.
   const state::LocalRead here = host_.peek(command.group, command.service, false);
   return size +
          (here.machine ? costs->copied_by(without_prefixes(command), *here.machine, here.now) : 0);
@@ -130,8 +130,8 @@ uint64_t Pacer::work_of(const state::Query& query, state::Done& done) {
   return here.machine ? costs->read_by(query.body, *here.machine, here.now) : 0;
 }
 
-// The cache rules say which keys a command touches. If there are no rules, every command counts as
-// touching all keys, so no command overtakes another of its group.
+// Returns the keys that the command touches, as determined by the rules in `options.cache`. Without
+// such rules, every command counts as touching all keys, so the commands of a group stay in order.
 TouchedKeys Pacer::touched_by(const state::Command& command) const {
   return context_.options.cache.touched_by(command.service, without_prefixes(command));
 }
@@ -141,7 +141,7 @@ bool Pacer::holds(Queue queue, const state::Command& command) const {
 }
 
 // Returns true if the command must wait in the leader's queue (kLog). That queue limits log writes,
-// so only the command's encoded size counts, not the bytes that applying it copies.
+// so only the command's encoded size counts. The cost of applying the command is ignored.
 bool Pacer::must_enter(const state::Command& command) const {
   return (is_heavy(command.body.size()) && host_.leads(command.group)) || holds(kLog, command);
 }
@@ -178,8 +178,8 @@ void Pacer::wait(Queue queue, std::unique_ptr<Forwarded> request, uint64_t work)
 }
 
 void Pacer::release(Queue queue, std::unique_ptr<Forwarded> request, uint64_t number) {
-  // `done` may be called in the middle of applying an entry, so it only arms the timer and does not
-  // release the next request itself.
+  // This callback may run while an entry is being applied. So it does not release the next request
+  // directly, but sets the timer to do so.
   request->done = [this, alive = alive_, queue, number, done = std::move(request->done)](
                       const Status& status, std::string_view answer,
                       const state::Origin& origin) mutable {
@@ -198,8 +198,8 @@ void Pacer::release(Queue queue, std::unique_ptr<Forwarded> request, uint64_t nu
   }
 }
 
-// If the timer is already set for an earlier time than necessary, it is left alone. It then fires,
-// finds nothing to do, and is set again.
+// Sets the timer for the next time at which a queue needs attention. A timer that is already set
+// for an earlier time is left alone: it fires, finds nothing to do, and is set again.
 void Pacer::arm() {
   const Instant now = context_.clock.now();
   Instant at = Instant::never();
@@ -252,8 +252,8 @@ uint64_t HeavyCommands::send(uint64_t work, Instant now) {
   ++last_number_;
   if (work >= kHeavyBytes) {
     under_way_.push_back({last_number_, work, now});
-    // Cap the pause at the time for kKvWorkBytesMax bytes. A command that needs more is rejected by
-    // the state machine before the work is done.
+    // Delay the next heavy command in proportion to `work`. At most kKvWorkBytesMax bytes count,
+    // because the state machine rejects a larger command without doing its work.
     free_at_ = now + time_for(std::min(work, limits::kKvWorkBytesMax));
   }
   return last_number_;

@@ -1,16 +1,17 @@
 // SPDX-License-Identifier: Apache-2.0
 // Pacer: throttles requests that make a node write, copy or send megabytes, to protect the latency
-// of other clients. Small requests pass at once, unless a command on the same keys is waiting. Each
-// resource has its own queue (HeavyCommands):
+// of other clients. Small requests pass at once, unless a command on the same keys is waiting. A
+// node has three queues (HeavyCommands), named kClients, kLog and kReads. Requests pass through
+// them as follows:
 //
 //   command of a client --> kClients --+--> this node leads --> kLog --> its group
 //                                       \--> the link to the leader --> kLog there
 //   query of a client ----> kReads
 //
-// kClients keeps the clients of one node from filling its links and its memory. kLog is needed as
-// well, because a leader may get a large command from every node at the same time. The two cannot
-// be one queue: two nodes that forward to each other would deadlock, because each would hold back
-// the other's command until its own had finished.
+// The queue kClients keeps a node's clients from exhausting that node's network links and memory.
+// The queue kLog protects a leader, which may get a large command from every node at once. With a
+// single queue for both purposes, two nodes that forward to each other would deadlock: each would
+// hold back the other node's command until its own command had finished.
 //
 // A command that waits here has not been proposed yet. If its deadline passes, it fails with
 // kTimeout and has no effect.
@@ -34,8 +35,9 @@
 
 namespace quorate::node {
 
-// HeavyCommands: one queue of the Pacer. It decides when a node sends commands for which each
-// replica writes or copies megabytes, such as an APPEND to a large value.
+// HeavyCommands: one queue of the Pacer. It decides when this node may send a heavy command. A
+// command is heavy if it makes each replica write or copy megabytes, such as an APPEND to a large
+// value.
 //
 // A replica applies a command in one step, and all other clients wait meanwhile. So the node leaves
 // pauses between heavy commands, however many clients send them. Small commands overtake the
@@ -47,16 +49,16 @@ namespace quorate::node {
 // The class is pure: the caller passes in the time.
 class HeavyCommands {
  public:
-  // A command counts as heavy if it makes a replica write or copy at least this many bytes. Other
-  // commands wait only behind commands on the same keys. The value is just above the size of the
-  // batch that a Redis connection builds from a pipeline (src/resp/pipeline.cc).
+  // A command counts as heavy if it makes a replica write or copy at least this many bytes. Smaller
+  // commands wait only behind commands on the same keys. The threshold is just high enough that a
+  // batch of pipelined Redis commands (src/resp/pipeline.cc) is not heavy because of its size.
   static constexpr uint64_t kHeavyBytes = 1'250'000;
   // The rate limit for this node's heavy commands. A replica copies several GiB per second, so even
   // the commands of several nodes take only a small share of its time.
   static constexpr uint64_t kBytesPerSecond = 256 * 1024 * 1024;
-  // The maximum number of bytes that the heavy commands in flight may write or copy in total; a
-  // single command may exceed it. The limit keeps large entries from piling up in the log when the
-  // network or a disk is slow.
+  // The maximum number of bytes that the heavy commands in flight may write or copy in total. A
+  // larger command is still sent, but alone. The limit keeps large entries from piling up in the
+  // log when the network or a disk is slow.
   static constexpr uint64_t kUnderWayMax = 8 * 1024 * 1024;
   // The limit on the total size of waiting commands; further ones are rejected. It is one second of
   // work at kBytesPerSecond.
@@ -65,8 +67,9 @@ class HeavyCommands {
   // of kUnderWayMax bytes, the pause is as long as the command took. After a smaller command, it is
   // proportionally shorter.
   static constexpr Duration kPauseMax = Duration::millis(250);
-  // Selects the full pause after a heavy command, or half of it. The leader's queue uses kHalf,
-  // because its commands were already throttled on the nodes that received them from clients.
+  // kWhole selects the normal pause between heavy commands (see kPauseMax), and kHalf halves it.
+  // The leader's queue uses kHalf, because its commands were already throttled on the nodes that
+  // received them from clients.
   enum class Pause : uint8_t { kWhole = 1, kHalf = 2 };
   // A command that has been sent stops counting as in flight after this time, even without a
   // result. Otherwise a group without a majority could block the heavy commands of all groups.
@@ -78,8 +81,8 @@ class HeavyCommands {
     uint64_t work = 0;         // the bytes that each replica writes and copies
     uint64_t size = 0;         // the memory that it needs while it waits
     Instant latest = {};       // it is rejected if it cannot be sent before this time
-    // Called exactly once, when the command may be sent or is rejected. If the command may be sent,
-    // `number` identifies it and must be passed to ended() when it has finished.
+    // Called exactly once: with success when the command may be sent, or with an error if it is
+    // rejected. After a success, pass `number` to ended() when the command has finished.
     UniqueFunction<void(const Status&, uint64_t number)> go = {};
   };
 
@@ -90,7 +93,7 @@ class HeavyCommands {
   void add(Command command);
   // Releases the commands that may be sent now, and fails those that have waited too long.
   void advance(Instant now);
-  // The next time at which advance() has work, unless a command is added or finishes earlier.
+  // Returns when advance() should be called next. add() and ended() may change that time.
   [[nodiscard]] Instant next_change(Instant now) const;
   // Reports that the command with this number has finished.
   void ended(uint64_t number, Instant now, Pause length = Pause::kWhole);
@@ -119,12 +122,12 @@ class Pacer {
   class Host {
    public:
     [[nodiscard]] virtual bool leads(GroupId group) const = 0;
-    // Gives access to the local replica's state, which may be stale, for estimating costs. The
-    // result has no machine if there is no replica, or if `must_rest` is set and a long command is
-    // paused halfway.
+    // Returns the local replica's state machine, which may be stale, for estimating costs. The
+    // result is empty if this node has no replica. With `must_rest`, it is also empty while a
+    // long-running command is only partly applied.
     [[nodiscard]] virtual state::LocalRead peek(GroupId group, state::ServiceId service,
                                                 bool must_rest) = 0;
-    // Continues a request that has finished waiting. The host must eventually call its `done`.
+    // Resumes a request that has finished waiting. The host must eventually call `request->done`.
     virtual void pass(std::unique_ptr<Forwarded> request) = 0;
 
    protected:
@@ -136,9 +139,9 @@ class Pacer {
   Pacer(const Pacer&) = delete;
   Pacer& operator=(const Pacer&) = delete;
 
-  // These return false if the request need not wait; the caller then proceeds with it and keeps
-  // `done`. Otherwise the Pacer takes over the request and `done`, and calls Host::pass() when it
-  // may proceed, which can be before this call returns.
+  // try_defer() returns false if the request need not wait; the caller then runs the request and
+  // keeps `done`. If the result is true, the Pacer has taken over the request and `done`. The Pacer
+  // calls Host::pass() when the request may proceed, possibly before try_defer() returns.
   [[nodiscard]] bool try_defer(const state::Command& command, state::Done& done);
   [[nodiscard]] bool try_defer(const state::Query& query, state::Done& done);
   // Like the functions above, for a command that another node has forwarded.
@@ -150,7 +153,7 @@ class Pacer {
   [[nodiscard]] uint64_t work_of(const state::Command& command);
   [[nodiscard]] uint64_t work_of(const state::Query& query, state::Done& done);
   [[nodiscard]] TouchedKeys touched_by(const state::Command& command) const;
-  // True if a command in the queue may change the same keys.
+  // True if a command that waits in `queue` may change one of the keys of `command`.
   [[nodiscard]] bool holds(Queue queue, const state::Command& command) const;
   [[nodiscard]] bool must_enter(const state::Command& command) const;
   void enter(std::unique_ptr<Forwarded> command);

@@ -86,9 +86,9 @@ void Peers::add_heartbeat(rpc::Outbox& outbox, NodeId peer, bool has_lived) {
   });
   const bool is_frequent = is_partner(peer, has_lived);
   if (is_frequent) {
-    // This heartbeat promises the peer another one after the short interval. Listing the peer in
-    // partners_ makes send_heartbeats() keep that promise, even if the peer no longer needs
-    // frequent heartbeats by then.
+    // This heartbeat announces the short interval, so the peer will expect the next heartbeat soon.
+    // Add the peer to partners_, so that send_heartbeats() sends that heartbeat in time even if the
+    // peer no longer needs frequent heartbeats by then.
     partners_.try_emplace(peer);
   }
   const raft::Options& options = context_.options.raft;
@@ -99,8 +99,8 @@ void Peers::add_heartbeat(rpc::Outbox& outbox, NodeId peer, bool has_lived) {
 }
 
 bool Peers::on_heartbeat(NodeId from, std::string_view bytes, bool has_lived) {
-  // Tell a removed peer of its removal, which it may have missed while it was down. Also send it a
-  // heartbeat, because it transfers its leaderships only to nodes that it considers alive.
+  // A peer that was removed from the cluster while it was down may not know that, so notify it.
+  // Send a heartbeat too: the peer transfers its leaderships only to nodes that it considers alive.
   if (has(former_, from)) {
     outboxes_.ordered().add(from, GroupId(), rpc::ItemKind::kRemoved, [](std::string&) {});
     greet(from, has_lived);
@@ -202,10 +202,11 @@ bool Peers::is_partner(NodeId peer, bool has_lived) const {
 }
 
 // Returns the longest round trip to the group's members, and the shortest "loyalty" of its voters.
-// Loyalty is how long a voter refuses to vote after hearing from the leader, so the leader's lease
-// must not exceed it. Each peer reports its loyalty before its first Raft response, so the value is
-// known before a lease relies on that peer. The lease therefore stays safe while nodes have
-// different settings, as in a rolling restart.
+// Loyalty is how long a voter refuses to vote after hearing from the leader. The leader's lease
+// must not be longer than any voter's loyalty.
+//
+// Nodes may have different settings, as in a rolling restart. That is safe: each peer reports its
+// loyalty before its first Raft response, and thus before a lease can rely on that peer.
 raft::Timing Peers::timing_of(const raft::Config& members, bool leads) const {
   raft::Timing timing;
   for (const NodeId member : raft::members(members)) {

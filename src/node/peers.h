@@ -132,9 +132,9 @@ class Peers {
   void on_removed() { is_removed_ = true; }
 
   // ---- heartbeats -------------------------------------------------------------------------------
-  // Sends the node-level heartbeats that are due. While the cluster is being founded (`has_lived`
-  // is false), every peer gets one in each interval, because the founders wait for each other.
-  // `stage` is Founding::stage(), which is sent with each heartbeat.
+  // Sends the node-level heartbeats that are due. During cluster bootstrap (`has_lived` is false),
+  // every peer gets a heartbeat in each interval, because the initial nodes wait for each other.
+  // Each heartbeat carries `stage`, this node's bootstrap progress (Founding::stage()).
   void send_heartbeats(std::string_view stage, bool has_lived);
   // Returns the status that this node will send in its next heartbeats, for the caller to update.
   [[nodiscard]] NodeReport& own_report() { return own_report_; }
@@ -169,7 +169,7 @@ class Peers {
   // True if this node was removed from the cluster.
   [[nodiscard]] bool is_removed() const { return is_removed_; }
   [[nodiscard]] const rpc::Distances& distances() const { return distances_; }
-  // The last report of a node, even if it has been silent since.
+  // Returns the status from a node's last heartbeat, however old that heartbeat is.
   [[nodiscard]] NodeReport report_of(NodeId node) const;
   // Returns the limit on a group's write rate in bytes per second: the lowest that any of its live
   // voters has reported. Zero means no limit.

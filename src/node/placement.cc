@@ -46,9 +46,9 @@ bool is_as_wanted(const meta::Group& wanted, const raft::Node& raft) {
          wanted.reported.term == raft.term() && wanted.reported.config_index == raft.config_index();
 }
 
-// Returns the node that should lead the group, or zero if there is no preference. The cluster map
-// has no preferred leader for the meta group. For that group, the result is a live voter whose zone
-// ranks higher in `leader_zones` than the current leader's zone, if there is such a voter.
+// Returns the node that should lead the group, or zero if there is no preference. For a data group,
+// the cluster map names that node. For the meta group, it is the live voter whose zone comes first
+// in `leader_zones`, provided that this zone ranks above the current leader's zone.
 NodeId preferred_leader(const meta::Map& map, const meta::Group& wanted, NodeId leader) {
   const meta::Node* best = map.node(leader);
   if (wanted.id != meta::kMetaGroup || best == nullptr) {
@@ -294,10 +294,10 @@ bool Placement::removed() const {
          (self != nullptr && self->state == meta::NodeState::kRemoved);
 }
 
-// Returns false if this node was removed from the cluster and may exit. After a forced removal,
-// each group still counts the node as a voter until it has changed its configuration, and that
-// change may need this node's vote. So the node stays while one of its replicas is a voter and
-// still knows a leader, which is a sign that its group has not dropped the node yet.
+// Returns false if this node was removed from the cluster and may exit. After a forced removal, a
+// group may still need this node's vote to commit the membership change that drops the node. So the
+// node keeps running while any local replica is a voter and knows a leader. Such a replica has
+// probably not been dropped yet.
 bool Placement::is_needed() const {
   if (!removed()) {
     return true;
@@ -346,8 +346,9 @@ bool Placement::attend(const meta::Group& wanted, bool may_balance) {
   const bool was_seen = !led.last_seen.none();
   const meta::LeaderView view = view_of(wanted, group, led, may_balance && now_ >= led.balance_at);
   const meta::Step step = meta::next_step(wanted, view);
-  // A follower counts as caught up when it has reached `last_seen`. Advance that index only every
-  // 1.5 round trips, or a distant follower could never reach it under constant writes.
+  // A follower counts as caught up when it has reached `last_seen`, a recent end of the leader's
+  // log. Update that index only every 1.5 round trips. Otherwise a distant follower could never
+  // reach it under constant writes.
   if (now_ - led.seen_at >= group.raft().round_trip() * 3 / 2) {
     led.last_seen = group.raft().last_index();
     led.seen_at = now_;
@@ -387,10 +388,9 @@ void Placement::balance(const meta::Map& map) {
     }
     ++at;
     balanced_last_ = id;
-    // Do not transfer to a node that would be a slow leader, because it is receiving snapshots,
-    // replaying its log, or has a slow disk. kSlowerFactor is below kSlowDiskFactor (replicas.cc),
-    // at which a node gives its leaderships away. The gap keeps a leadership from moving back and
-    // forth.
+    // Skip a target that is receiving snapshots, is replaying its log, or has a slow disk. A node
+    // gives its leaderships away if its disk is slower by kSlowDiskFactor (replicas.cc). The limit
+    // here is stricter, so that the target does not hand the leadership straight back.
     constexpr int64_t kSlowerFactor = 2;
     meta::Group target = *wanted;
     target.preferred = preferred_leader(map, *wanted, node_.id());
@@ -414,7 +414,7 @@ meta::LeaderView Placement::view_of(const meta::Group& wanted, const Group& grou
   view.settled = is_settled(raft);
   view.has_turn = std::binary_search(turns_.begin(), turns_.end(), wanted.id);
   view.may_balance = may_balance;
-  // A peer counts as caught up if it has all entries that existed at the previous pass.
+  // A peer counts as caught up if it has reached `last_seen`, a recent end of the leader's log.
   for (const raft::PeerView& peer : raft.peers()) {
     const bool near = !led.last_seen.none() && peer.match >= led.last_seen && !peer.snapshotting;
     const bool live = peer.active && node_.peers().is_alive(peer.node);
@@ -477,9 +477,10 @@ void Placement::send_reports() {
 
 // ---- as the leader of group 0 ------------------------------------------------------------------
 
-// Proposes the Bootstrap command, at the highest format level that all founders support. The leader
-// first applies the entries of earlier terms, because they may already contain a Bootstrap at a
-// lower level. A second Bootstrap at a higher level would finalize an upgrade by accident.
+// Proposes the Bootstrap command, at the highest format level that all founding nodes support. Does
+// nothing until this leader has applied the entries of earlier terms, which may already contain a
+// Bootstrap. A second Bootstrap could have a higher level, and would then raise the cluster's
+// format level without the operator asking for it.
 void Placement::found_cluster() {
   const Group* const here = node_.group(meta::kMetaGroup);
   if (!leads(meta::kMetaGroup) || saying_ ||
@@ -514,8 +515,8 @@ void Placement::watch_nodes(const meta::Map& map) {
       health = {alive, now_};
     }
     const Duration timeout = alive ? options_.alive_after : options_.dead_after;
-    // Update the node's `dead` flag in the cluster map if the heartbeats have contradicted it for
-    // `timeout`.
+    // Mark a node as dead in the cluster map once it has been unreachable for `dead_after`. Clear
+    // the mark once the node has been reachable for `alive_after`.
     if (node.dead == alive && now_ - health.since >= timeout) {
       say(meta::SetNodeDead{node.id, !alive});
     }
@@ -524,9 +525,10 @@ void Placement::watch_nodes(const meta::Map& map) {
 }
 
 // Evicts a node that has been silent for evict_after, so that its replicas are recreated elsewhere.
+// That period restarts when the meta group gets a new leader.
+//
 // Nothing is evicted until every node's `dead` flag in the cluster map is up to date. Otherwise
 // may_evict(), which sees only the map, could overlook a network partition that has just begun.
-// After a leader change in group 0, the evict_after period starts again.
 void Placement::evict(const meta::Map& map) {
   const bool is_map_behind = std::ranges::any_of(map.nodes, [this](const meta::Node& node) {
     const bool is_watched =
@@ -557,18 +559,18 @@ void Placement::say(const meta::Command& command) {
   }
 }
 
-// A failed command to the meta group is counted but not retried here. A later reconcile pass
-// resends it if necessary.
+// If a command to the meta group has failed, records the failure for the log and the metrics. A
+// later reconcile pass resends the command if necessary.
 void Placement::note(const meta::Answer& answer) {
   if (!answer.ok()) {
     node_.note_retry("placement", answer.status());
   }
 }
 
-// Enables a new data format. The cluster's active format level is the highest level of any entry in
-// the meta group's log. So it is enough to log a no-op (an empty report) at the new level. This
-// also locks out older releases: even a node that starts with an empty data directory halts when it
-// reaches that entry.
+// Enables a new data format by proposing a no-op (an empty ReportGroups) at the new format level.
+// That is enough, because the cluster's active level is the highest level of any entry in the meta
+// group's log. The no-op also locks out older releases: an old node halts when it reaches that
+// entry, even if the node started with an empty data directory.
 void Placement::finalize_upgrade(Done done) {
   const meta::Map* const known = map();
   if (known == nullptr) {

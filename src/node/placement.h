@@ -5,11 +5,12 @@
 // the meta group, so it needs no leader and no messages for that. It then does this node's share of
 // the work:
 //
-//   as any node             update peers and routes; create and destroy replicas; announce
-//                           itself (ActivateNode) after joining; report changed addresses and sites
-//   as a group's leader     one step at a time towards the goal (meta/plan.h); report
-//                           committed configurations and its term to the meta group
-//   as group 0's leader     found the cluster (Bootstrap); report and evict nodes that are silent
+//   every node          updates its peers and routes, creates and destroys replicas, announces
+//                       itself after joining (ActivateNode), and reports a new address or site
+//   a group's leader    moves its group towards the wanted placement step by step (meta/plan.h),
+//                       and reports its term and committed configurations to the meta group
+//   the meta group's    bootstraps the cluster, and reports and evicts nodes that have stopped
+//   (group 0) leader    sending heartbeats
 //
 // A reconcile pass compares the actual placement with the wanted one every `reconcile_interval`. It
 // is cheap while nothing changes, because it examines only the groups that this node leads and that
@@ -18,10 +19,11 @@
 // loop's time.
 //
 // Invariants:
-//   1. A replica is destroyed only after the plan has continuously allowed it for destroy_after.
+//   1. A replica is destroyed only after the rules in meta/plan.h have continuously allowed that
+//      for destroy_after.
 //   2. Leader balancing moves few groups at a time (1/128 of all groups per balance_interval and
-//      node). The target must have caught up, its node must have all of its replicas, and the old
-//      leader must have led for balance_after.
+//      node). The new leader must have caught up, and its node must have all replicas that the
+//      map assigns to it. The old leader must have led for balance_after.
 //   3. At most one report and one other meta command of this node are in flight.
 #pragma once
 
@@ -54,7 +56,8 @@ struct PlacementOptions {
   // alive again after receiving them for alive_after.
   Duration dead_after = Duration::seconds(10);
   Duration alive_after = Duration::seconds(1);
-  // After this much silence, a node's replicas are recreated on other nodes. Zero means never.
+  // If a node sends no heartbeat for this long, its replicas are recreated on other nodes. Zero
+  // means never.
   Duration evict_after = Duration::seconds(600);
   Duration balance_after = Duration::seconds(3);
   Duration balance_interval = Duration::millis(300);
@@ -70,16 +73,17 @@ class Placement {
  public:
   using Done = UniqueFunction<void(meta::Answer)>;
 
-  // Registers with the node, to learn of group changes and to tell it which nodes hold each group.
-  // A node without a replica of group 0 creates an empty one and waits until the cluster adds it as
-  // a member. `node` must outlive the Placement.
+  // Registers this Placement with `node`. `node` must outlive the Placement. The node notifies the
+  // Placement when a local group changes, and the Placement tells the node where each group's
+  // replicas are. A node without a replica of the meta group (group 0) creates an empty replica,
+  // and waits to be added as a member.
   Placement(Node& node, env::Clock& clock, env::Timer& timer, PlacementOptions options);
   ~Placement();
   Placement(const Placement&) = delete;
   Placement& operator=(const Placement&) = delete;
 
-  // Returns the cluster map from this node's replica of group 0, or null while there is none. The
-  // pointer is valid only until the event loop continues.
+  // Returns the cluster map from this node's replica of group 0, or null if this node has no map
+  // yet. The pointer is valid only until the event loop continues.
   [[nodiscard]] const meta::Map* map() const;
   // Like map(), but returns the whole state of the meta group, including users and the catalogue.
   [[nodiscard]] const meta::State* state() const;
@@ -88,18 +92,18 @@ class Placement {
   // Completes a rolling upgrade: enables the newest data format (format level) that any node
   // supports. Fails unless every node is alive and supports that level.
   void finalize_upgrade(Done done);
-  // Explains why a group that this node leads does not have its wanted placement, or returns
-  // kAsWanted.
+  // Returns the reason why `group`, which this node leads, does not have its wanted placement.
+  // Returns kAsWanted if the placement is correct.
   [[nodiscard]] meta::Reason reason(GroupId group) const;
-  // True if this node does not belong to the cluster any more, according to its own copy of the map
-  // or to another node.
+  // True if this node has been removed from the cluster. It learns of its removal from its own copy
+  // of the cluster map, or from a peer's message.
   [[nodiscard]] bool removed() const;
   // True if the node is removed and no group needs its vote any more, so it may exit.
   [[nodiscard]] bool dismissed() const {
     return removed() && now_ - needed_at_ >= options_.dismissed_after;
   }
-  // True if this node has no placement work left: the groups that it leads have their wanted
-  // members and leader, the meta group knows that, and no local replica waits to be destroyed.
+  // True if this node has no placement work left. Each group that it leads has the wanted members
+  // and leader, and has reported them to the meta group. No local replica waits to be destroyed.
   [[nodiscard]] bool at_rest() const {
     return restless_.empty() && unbalanced_.empty() && leaving_.empty();
   }

@@ -106,8 +106,8 @@ void Proposals::proposed(Index index, Term term) {
   ASSERT(!taken_.empty());
   Flight flight{index, term, std::exchange(taken_payload_, {}), std::move(taken_)};
   taken_.clear();
-  // Proposals from an earlier term may still have no outcome. Do not retry them from now on: a
-  // retry would be logged after this newer entry, out of order.
+  // Proposals from an earlier term may still be pending. Disable their retries, because a retry
+  // would be logged after this newer entry and so reorder the commands.
   if (!flights_.empty() && flights_.front().term < term) {
     overtake();
   }

@@ -9,8 +9,9 @@
 // exactly one of three outcomes, decided by the (index, term) at which it was proposed:
 //   1. An entry of the same term is applied at its index: the commands get their responses.
 //   2. An entry of another term is applied there: the commands were displaced, had no effect, and
-//      are given back to be proposed again. If a later command of the group has left this node
-//      meanwhile, that would reorder them, so they fail with kUnavailable, which is safe to retry.
+//      are given back to be proposed again. But if a newer command of the group has been forwarded
+//      to another node meanwhile, a retry would break their order. The displaced commands then fail
+//      with kUnavailable, which a client can safely retry.
 //   3. A command times out first, or a snapshot skips the index: kUnknownOutcome.
 //
 // A command with kOwnSession (state/slots.h) asks this node to retry it until it is applied exactly
@@ -44,8 +45,8 @@ class Proposals {
   void add(const state::Command& command, state::Done&& done, Instant deadline,
            bool is_speculative = false);
   [[nodiscard]] bool has_batch() const { return !full_.empty() || !open_.empty(); }
-  // Returns the size of the commands that are not yet proposed. Once a batch has been closed, it
-  // returns limits::kRequestBytesMax, so that the caller does not wait for more commands.
+  // Returns the size of the commands that are not yet proposed. If a waiting batch accepts no more
+  // commands, returns limits::kRequestBytesMax, so that the caller does not wait for it to grow.
   [[nodiscard]] size_t batch_bytes() const {
     return full_.empty() ? batch_.bytes() : limits::kRequestBytesMax;
   }
@@ -61,8 +62,8 @@ class Proposals {
   // Splits the oldest batch after its first `count` commands. REQUIRES: next_batch() was called.
   void cut_next(size_t count);
   // Removes the oldest batch and returns its payload. The caller must then call proposed() or
-  // refused(). The caller may log a different payload, in which scripts are replaced by their
-  // effects. If another leader overwrites that entry, the original commands are retried.
+  // refused(). Before logging the payload, the caller may replace its scripts by their effects. If
+  // another leader later overwrites the log entry, the retry uses the original commands.
   [[nodiscard]] Buffer take_batch();
   // Increases whenever the oldest batch is taken or loses a command to a timeout. Callers use it to
   // detect that the next batch has changed.
@@ -77,20 +78,22 @@ class Proposals {
   void give_back_next(TakeBack take_back);
 
   // ---- outcomes ---------------------------------------------------------------------------------
-  // Must be called before the entry (index, term) is applied. Returns true if it was proposed here;
-  // the caller then calls answer() for each command in order, and finish(). In either case the
-  // entry may show that other proposals were overwritten ("displaced"), and the caller must then
-  // call give_back_displaced().
+  // Must be called before the entry (index, term) is applied. Returns true if the entry was
+  // proposed here; the caller then calls answer() for each command in order, and finish().
+  //
+  // Any entry, wherever it was proposed, may reveal that another leader has overwritten proposals
+  // of this replica. If has_displaced() is true afterwards, call give_back_displaced().
   [[nodiscard]] bool begin_apply(Index index, Term term);
   [[nodiscard]] bool has_displaced() const { return !displaced_.empty(); }
   // Passes the commands of overwritten entries to `take_back` for a retry. They come in reverse
   // order, so that the receiver can push each to the front of its queue.
   void give_back_displaced(TakeBack take_back);
-  // Returns true if a proposed command has no outcome yet, and would be given back for a retry if
-  // its entry were overwritten.
+  // Returns true if a proposed command may still need a retry, because it is not yet known whether
+  // its log entry will be committed or overwritten.
   [[nodiscard]] bool outcome_open() const;
-  // Called when a later command of the group is forwarded to another node. From then on, an
-  // overwritten command fails instead of being retried, because the retry would reorder the two.
+  // Called when a new command of the group is forwarded to another node, and so overtakes the
+  // commands in flight here. If those are overwritten, they now fail, because a retry would run
+  // them out of order. Only commands with kOwnSession are still retried.
   void overtake();
   void answer(size_t ordinal, const Status& status, std::string_view answer, const state::Origin&);
   void finish();

@@ -15,8 +15,8 @@ constexpr Duration kServeTime = Duration::millis(3);
 // used for reads that arrived after that request.
 constexpr Duration kReadRoundTimeout = Duration::millis(200);
 constexpr int kReadRoundTrips = 4;
-// A follower forwards a read to the leader once the read has waited this many times the timeout
-// above without getting a read index.
+// A follower forwards a read to the leader if the read still has no read index after this many
+// timeouts of the read index request (see kReadRoundTimeout).
 constexpr int kReadRoundsMax = 3;
 
 }  // namespace
@@ -73,8 +73,8 @@ void Queries::add(WaitingRead read, state::ReadMode mode) {
               state_.origin());
     return;
   }
-  // This read needs no read index. It only waits because the time for reads in this iteration of
-  // the event loop is used up, or because a long command is paused halfway.
+  // Queue a read that needs no read index but cannot run now: either this event loop iteration has
+  // already spent kServeTime on reads, or a long-running command has yielded halfway.
   if (is_here || (state_.is_occupied() && staleness_for(mode, context_.clock.now()).has_value())) {
     reads_.serve_later(std::move(read), state_.applied());
     turn_.mark_dirty();
@@ -90,9 +90,9 @@ void Queries::add_to_round(WaitingRead read) {
   ++context_.counters.reads_by_round;
 }
 
-// Requests one read index from Raft for all waiting reads. Raft is given the current time and not
-// `turn_began` for its lease check: reads may have arrived since then, and the process may have
-// been suspended in between.
+// Requests one read index from Raft for all waiting reads. Raft must check its leader lease against
+// the current time. `turn_began` is too old for that: since then, the process may have been
+// suspended past the end of the lease, and new reads may have arrived.
 void Queries::ask_round(Instant turn_began) {
   if (!reads_.wants_round(turn_began)) {
     return;
@@ -112,8 +112,8 @@ void Queries::on_round(const raft::ReadReady& ready) {
   }
 }
 
-// Serves reads within a time budget: each may copy megabytes, and a client can send thousands at
-// once.
+// Serves the reads whose read index has been applied. Stops after kServeTime, because a read may
+// copy megabytes, and a client can send thousands of reads at once. Returns true if time ran out.
 bool Queries::serve_granted() {
   if (!reads_.has_granted() || state_.is_rebuilding() || state_.is_halted() ||
       !state_.is_between_entries()) {

@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
 // Queries: decides whether a replica may serve a read now, and otherwise obtains a read index for
 // it from Raft (reads.h). One such ReadIndex request, shared by all waiting reads, is called a
-// "round".
+// "round". The consistency level determines when a read is served:
 //
 //   linearizable   at once under the leader's lease, otherwise after a round
 //   follower       after the leader has sent its commit index
 //   bounded        at once if the last read index is fresh enough, otherwise after a round
-//   eventual       at once, even in the middle of an entry
+//   eventual       at once, even while a log entry is only partly applied
 #pragma once
 
 #include <optional>
@@ -46,14 +46,14 @@ class Queries {
   [[nodiscard]] state::LocalRead read_here(state::ServiceId service, state::ReadMode mode);
   // Serves the read at once if `mode` allows that, and otherwise queues it.
   void add(WaitingRead read, state::ReadMode mode);
-  // Queues the read for the next read index that is requested from Raft, without first checking
-  // whether it could be served at once.
+  // Queues the read until Raft answers the next ReadIndex request. Unlike add(), this never serves
+  // the read at once.
   void add_to_round(WaitingRead read);
 
   void ask_round(Instant turn_began);
   void on_round(const raft::ReadReady& ready);
-  // Serves the reads whose read index has been applied, for a limited time. Returns true if the
-  // time ran out before all were served.
+  // Serves the reads whose read index has been applied. Returns true if it stopped early because
+  // its time budget (kServeTime) ran out.
   [[nodiscard]] bool serve_granted();
   // Retries read index requests that got no response, and fails reads whose deadline has passed.
   void tick(Instant now);
@@ -66,8 +66,8 @@ class Queries {
   [[nodiscard]] bool has_granted() const { return reads_.has_granted(); }
 
  private:
-  // Returns the maximum staleness of a read from the local state. Returns nothing if that would not
-  // satisfy `mode`, in which case the read needs a read index first.
+  // Returns an upper bound on how stale the local state is. Returns nothing if `mode` does not
+  // allow a local read right now; the read then needs a read index first.
   [[nodiscard]] std::optional<Duration> staleness_for(state::ReadMode mode, Instant now) const;
   void serve(WaitingRead& read);
 

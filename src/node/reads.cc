@@ -55,8 +55,8 @@ void Reads::round_failed(uint64_t context) {
   }
   std::vector<WaitingRead> reads = std::move(round->reads);
   const auto next = rounds_.erase(round);
-  // Attach the reads to the next read index request. That request starts after the reads arrived,
-  // so its index is valid for them too. Put them in front, to keep the order of arrival.
+  // Move the reads of the failed read index request to the next request. The next request starts
+  // after these reads arrived, so its index is valid for them. They go first, in order of arrival.
   std::vector<WaitingRead>& later = next == rounds_.end() ? waiting_ : next->reads;
   move_all(later, reads);
   later = std::move(reads);

@@ -37,16 +37,16 @@ struct Freshness {
 
 class Reads {
  public:
-  // A second read index request is sent only if the request in flight has taken this long. Within a
-  // data center the response arrives sooner, and the next request then serves all reads that
-  // arrived meanwhile.
+  // While a read index request is in flight, the next request is delayed by up to this long, so
+  // that it covers more reads. Within a data center, responses arrive sooner than this, so requests
+  // do not overlap.
   static constexpr Duration kOverlapAfter = Duration::millis(10);
 
   void add(WaitingRead read) { waiting_.push_back(std::move(read)); }
   [[nodiscard]] size_t pending() const;
 
-  // Called when the replica's staleness approaches a reader's `bound`, to request a read index even
-  // though no read waits. Such requests are rate-limited. Returns true if one is now wanted.
+  // Schedules a read index request even though no read is waiting, to keep the replica's staleness
+  // below a reader's `bound`. Such requests are rate-limited. Returns true if a request is due.
   [[nodiscard]] bool renew_freshness(Duration bound, Instant now);
 
   // Returns true if a read index should be requested now. The caller then calls begin_round() and
@@ -62,7 +62,7 @@ class Reads {
   // block reads for ever.
   void expire_round(Instant now, Duration timeout);
 
-  // True if reads have a read index and wait to be served.
+  // True if any read has received its read index but has not been served yet.
   [[nodiscard]] bool has_granted() const { return !granted_.empty(); }
   // Removes and returns the reads whose read index is applied.
   [[nodiscard]] std::vector<WaitingRead> take_served(Index applied);

@@ -17,8 +17,8 @@ namespace quorate::node {
 namespace {
 
 // kLinkBytesMax limits the unacknowledged bytes sent to one peer. The limit is divided among all
-// groups, but each group gets at least kGroupBytesMin. A gigabit link sends that much in 0.1 s, so
-// large values cannot delay heartbeats long enough to depose a leader.
+// groups, but each group gets at least kGroupBytesMin. A gigabit link sends kLinkBytesMax in 0.1 s,
+// so large values cannot delay heartbeats long enough to depose a leader.
 constexpr size_t kLinkBytesMax = 12 * 1024 * 1024;
 constexpr size_t kGroupBytesMin = 256 * 1024;
 
@@ -29,18 +29,18 @@ constexpr int kHeadStart = 4;
 
 constexpr Duration kMarksEvery = Duration::seconds(1);
 
-// A node gives up its leaderships if its flushes have been kSlowDiskFactor times slower than a
-// peer's for kSlowDiskLasts. If all disks become slow together, that delay gives the peers time to
-// report it, so that no leader moves.
+// A node gives up its leaderships if its flushes stay kSlowDiskFactor times slower than a peer's
+// for the duration kSlowDiskLasts. The wait lets the peers report their own latency, so that no
+// leader moves if all disks become slow together.
 constexpr int64_t kSlowDiskFactor = 4;
 constexpr Duration kSlowDiskLasts = Duration::seconds(1);
 
-// If this node's replica is halted and no other replica has become the leader within this many
-// election timeouts, the others are assumed to be halted or down too.
+// After this node's replica has halted, the other replicas get this many election timeouts to elect
+// a leader. If they elect none, the whole group is reported as halted.
 constexpr int kTakeOverTimeouts = 4;
 
-// A replaced replica is listed in the node's status for at least this long, so that a client that
-// polls the status notices the loss of data.
+// A replica that has diverged from its leader is replaced by an empty replica. The node's status
+// reports this for at least this long, so that a polling client notices the data loss.
 constexpr Duration kReplacedShown = Duration::seconds(10);
 
 }  // namespace
@@ -73,8 +73,8 @@ void Replicas::destroy(GroupId id) {
     return;
   }
   Group* const gone = slot.group.get();
-  // The waiting reads are forwarded to other nodes below, once find() no longer returns this
-  // replica.
+  // Take the waiting reads out of the replica. on_destroyed() below forwards them to other nodes,
+  // which must happen after the replica is gone.
   std::vector<WaitingRead> reads = gone->queries().take_all_to_forward();
   gone->abandon();
   gone->cache_gate().close(context_.now);
@@ -215,8 +215,8 @@ void Replicas::found_group(GroupId id, const std::vector<NodeId>& voters, NodeId
 void Replicas::trust_recovered() {
   std::vector<GroupId> clean;
   for (const auto& [id, birth] : gone_) {
-    // If a new replica of the group was created meanwhile, the group stays on the list, because the
-    // new replica must not vote yet either.
+    // If a new replica of the group was created meanwhile, keep the group marked as suspect (barred
+    // from voting), because the new replica has yet to catch up.
     if (find(id) == nullptr && slots_[id.value()].birth == birth) {
       clean.push_back(id);
     }
@@ -408,9 +408,9 @@ void Replicas::on_link(NodeId peer, bool up) {
   for_each([&](Group& group) { group.on_link(peer, up, context_.now); });
 }
 
-// Called when a peer was lost, has returned or has restarted. It may have missed entries or lost
-// its leaderships. Idle (quiet) groups send no Raft heartbeats and would not notice, so those that
-// this node or that peer leads are woken up.
+// Called when a peer was lost, has returned or has restarted. The peer may have missed entries or
+// lost its leaderships. Idle (quiet) groups send no Raft heartbeats, so they would not notice. Wake
+// up each idle group whose leader is this node or the peer.
 void Replicas::on_peer_changed(NodeId peer) {
   for_each([&](Group& group) {
     group.repeat_state_mark();
@@ -578,7 +578,8 @@ bool is_only_member(const Group* group, NodeId node) {
   return group != nullptr && is_only_member(group->raft().config(), node);
 }
 
-// True if no other node is guaranteed to have the log. Learners do not count, since they may lag.
+// True if this node is the group's only voter. No other node is then guaranteed to have the log,
+// because learners may lag.
 bool is_only_voter(const raft::Config& config, const Options& options) {
   return config.voters.empty()
              ? options.initial.size() == 1
@@ -697,7 +698,7 @@ Status Loader::load_groups(std::vector<wal::RecoveredGroup> recovered) {
     snapshots[group] = std::move(info);
   }
   for (const wal::RecoveredGroup& log : recovered) {
-    // All groups are founded in term 1, so a higher term shows that the cluster has run.
+    // Every group starts in term 1, so a higher term proves that the cluster is not new.
     if (log.state.term > Term(1)) {
       founding_.note_life();
     }
@@ -762,9 +763,9 @@ Status Loader::load_group(const wal::RecoveredGroup& log, const wal::SnapshotInf
     if (meta->index >= log.last || term_at(log, meta->index) != meta->term) {
       restored.last = meta->index;
       restored.terms = {{meta->index, meta->term}};
-      // If the entry at this index was lost on disk, its term is a guess and the mismatch may be
-      // false. The entries just dropped may then be valid and acknowledged, so the replica must not
-      // vote until it has caught up.
+      // If the log entry at the snapshot's index was lost on disk, its term is only a guess. So the
+      // later entries, which were just dropped, may have been valid and acknowledged. The replica
+      // must then not vote until it has caught up.
       restored.tail_suspect |= meta->index < log.last && is_lost(log, meta->index);
     }
     const bool continues_log = meta->index <= log.last && term_at(log, meta->index) == meta->term;
@@ -778,7 +779,7 @@ Status Loader::load_group(const wal::RecoveredGroup& log, const wal::SnapshotInf
       return Status(Code::kCorrupted,
                     "no snapshot of group " + std::to_string(log.group.value()) +
                         " can be read, and no other node has its state; the files were left as "
-                        "they are: restore the directory or a backup");
+                        "they are: restore a copy of the data directory, or restore a backup");
     }
     discard_group(log);
     restored.last = Index();
@@ -812,12 +813,13 @@ Status Loader::load_group(const wal::RecoveredGroup& log, const wal::SnapshotInf
   return Status::success();
 }
 
-// Removes what is left of a replica whose snapshot is lost, so that its leader sends a new one.
+// Removes what is left of a replica whose snapshot is lost, so that the leader sends a new
+// snapshot.
 void Loader::discard_group(const wal::RecoveredGroup& log) {
   storage_.note("group " + std::to_string(log.group.value()) +
                 " lost its snapshot and will be brought up to date by its leader");
   storage_.wal().remove_group(log.group);
-  // Remove old snapshots, so that none is mistaken as newer than the one that the leader sends.
+  // Remove old snapshot files, which could otherwise seem newer than the leader's snapshot.
   storage_.snapshots().remove_group(log.group);
   // Keep the term and the vote, so that the replica never votes twice in one term.
   const wal::State kept = log.state;
@@ -876,7 +878,8 @@ Status recover(const World& world, const RecoveryParts& parts) {
     const bool is_alone =
         replica != nullptr && is_only_voter(replica->raft().config(), parts.context.options);
     if (is_alone) {
-      // Only a snapshot can replace the unreadable entry, and snapshots start in the group's tick.
+      // No peer can supply the unreadable entry, so the group needs a snapshot that covers it.
+      // Schedule the group's tick, which starts the snapshot.
       parts.ticks.activate(*replica);
     }
     return is_alone;
@@ -894,7 +897,7 @@ Status recover(const World& world, const RecoveryParts& parts) {
   if (world.disk.open(kLossAccepted, env::OpenMode::kRead).ok()) {
     const std::vector<GroupId> settled =
         accept_losses(opened->groups, storage, parts.context.options);
-    // Earlier starts have barred these replicas from voting because of the damage. Allow it again.
+    // The damage barred these replicas from voting. The loss is now accepted, so let them vote.
     RETURN_IF_ERROR(storage.set_suspects(settled, false));
     RETURN_IF_ERROR(world.disk.remove(kLossAccepted));
   }

@@ -38,8 +38,8 @@ class Replicas final : public Founding::Site, public Group::Owner {
     // Called when the replica has been destroyed. Its pending `reads` should be forwarded to other
     // replicas.
     virtual void on_destroyed(GroupId id, std::vector<WaitingRead> reads) = 0;
-    // Called when this node creates an initial replica later than at startup, because it first had
-    // to wait for the other founding nodes.
+    // Called while a new cluster is bootstrapped, if this node had to wait for the other initial
+    // nodes and has only now created its replica of the group.
     virtual void on_founded_late(GroupId id) = 0;
 
    protected:
@@ -78,8 +78,8 @@ class Replicas final : public Founding::Site, public Group::Owner {
   [[nodiscard]] std::unique_ptr<state::GroupMachine> new_machine(GroupId id) const {
     return std::make_unique<state::GroupMachine>(parts_.registry, id);
   }
-  // Records that the removal of this group's replica is durable, so that trust_recovered() can take
-  // the group off the list of suspect replicas in the identity file.
+  // Records that the removal of this group's replica is durable. The node's identity file may still
+  // list the replica as suspect (barred from voting); trust_recovered() can now delete that entry.
   void note_gone(GroupId id) { gone_.emplace_back(id, slots_[id.value()].birth); }
 
   // ---- events of the node -----------------------------------------------------------------------
@@ -129,8 +129,8 @@ class Replicas final : public Founding::Site, public Group::Owner {
   }
   // The groups whose local replica is halted, with the reason.
   [[nodiscard]] const std::map<GroupId, std::string>& halted() const { return halted_; }
-  // Returns an error for the group's clients if the local replica has halted because of crashes,
-  // and no other replica has taken over.
+  // Returns an error for the group's clients if the local replica is halted because a log entry
+  // crashes the node, and no other replica has become the leader in time.
   [[nodiscard]] Status check_not_halted(GroupId id) const;
   // Returns the local groups without a known leader, each with the time at which it lost its
   // leader. The time is zero if the replica has not known any leader yet.
@@ -191,10 +191,10 @@ class Replicas final : public Founding::Site, public Group::Owner {
 //   snapshot at or after the log's start      restore it, and continue with the log
 //   snapshot beyond the log's end, or its     the node crashed between installing and compacting:
 //   term differs from the log's entry there   the log is emptied and begins after the snapshot
-//   no snapshot, log from index 1             the machine starts empty and the log rebuilds it
+//   no snapshot, log from index 1             the state machine is rebuilt from the log alone
 //   no usable snapshot, log begins later      the state is lost: the replica starts empty, keeps
-//                                             its vote, and is suspect until a leader has brought
-//                                             it up to date
+//                                             its recorded vote, and may not vote (is "suspect")
+//                                             until a leader has brought it up to date
 
 class Replicas;
 class Turns;
@@ -208,8 +208,8 @@ struct RecoveryParts {
   Ticks& ticks;
 };
 
-// Opens the storage, and adds a replica for each group in it. Blocks until every machine is
-// rebuilt.
+// Opens the storage, and adds a replica for each stored group. Blocks until all their state
+// machines are rebuilt.
 [[nodiscard]] Status recover(const World& world, const RecoveryParts& parts);
 
 }  // namespace quorate::node

@@ -50,8 +50,8 @@ void Requests::query(const state::Query& query, state::Done done) {
   }
 }
 
-// Called when the Pacer releases a request. The request is routed only now, because the leader may
-// have changed while it waited.
+// Routes a request that was delayed by throttling (Pacer). Routing comes after the delay, because
+// the leader may change in the meantime.
 void Requests::pass(std::unique_ptr<Forwarded> request) {
   if (request->kind != ForwardKind::kCommand) {
     return forwarder_.start(std::move(request));
@@ -63,9 +63,9 @@ void Requests::pass(std::unique_ptr<Forwarded> request) {
   forward(std::move(request));
 }
 
-// A command is not proposed directly while earlier commands of its group wait in the forwarder for
-// a retry, because it would overtake them. Commands with kOwnSession are unordered, so they need
-// not wait.
+// Returns the local replica if it is the leader and can propose the command now, or else null. A
+// command must not overtake earlier commands of its group that wait in the forwarder for a retry.
+// Commands marked with kOwnSession are exempt, because they may be applied in any order.
 Group* Requests::taker_of(const state::Command& command) const {
   Group* const here = replicas_.find(command.group);
   const bool takes = here != nullptr && here->leads() && failure_.ok() &&
@@ -93,8 +93,8 @@ void Requests::read(ForwardKind kind, const state::Query& query, state::Done don
 void Requests::take_back(GroupId id, const state::BatchCommand& command, state::Done done,
                          TakenBack how) {
   const bool is_own = command.session == state::kOwnSession;
-  // A command with a session id is retried only by the node that owns the session (Repeater in
-  // forward.h), so reject it instead of forwarding it.
+  // This node accepted the command but is no longer the leader. Only the node that owns a session
+  // may retry the session's commands (Repeater in forward.h), so such a command is rejected here.
   if (!is_own && !command.session.none()) {
     done(Status(Code::kNotLeader, "this node does not lead the group any more"), {},
          {id, {}, {}, context_.options.id});
@@ -154,8 +154,8 @@ bool Requests::serve_here(Forwarded& request) {
   if (here == nullptr || !failure_.ok() || founding_.awaits_founders()) {
     return false;
   }
-  // A halted replica has no current state to answer from. The request goes to the leader, or fails
-  // at once if waiting for a leader is pointless.
+  // A halted replica has no current state, so the request must go to the leader. If the group has
+  // had no leader for several election timeouts since the halt, the request fails at once.
   if (here->state().is_halted()) {
     const Status status = replicas_.check_not_halted(request.group);
     if (!status.ok()) {
@@ -220,9 +220,9 @@ NodeId Requests::leader_of(GroupId id) {
 }
 
 std::vector<NodeId> Requests::holders_of(GroupId id) {
-  // Any node with a replica can point to the leader. Start with the voters that the local replica
-  // knows. That replica may be empty or no longer a member, so add the nodes from the cluster map.
-  // If the list is still empty, return all peers, unless the cluster is not founded yet.
+  // Collect the nodes that may have a replica, because any of them can name the leader. The local
+  // replica's list of voters may be empty or stale, so add the nodes from the cluster map. If
+  // neither source names a node and the cluster is already founded, fall back to all peers.
   const Group* const here = replicas_.find(id);
   std::vector<NodeId> holders;
   if (here != nullptr) {
@@ -236,8 +236,8 @@ std::vector<NodeId> Requests::holders_of(GroupId id) {
   return holders.empty() && !founding_.is_pending() ? peers_.all() : holders;
 }
 
-// The first node of holders_of() is assumed to be the leader. Another replica is only chosen if its
-// round trip time is less than half of that node's.
+// Returns the nearest live peer that has a replica of the group and less than half the leader's
+// round trip time, or zero if there is none. Assumes that holders_of() lists the leader first.
 NodeId Requests::nearer_holder_of(GroupId id) {
   const std::vector<NodeId> holders =
       round_trip() > Duration() ? holders_of(id) : std::vector<NodeId>();

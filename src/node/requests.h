@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Requests: routes each command or query to a replica that can serve it, on this node or another.
+// Requests first pass the Pacer, which throttles large ones.
 //
 //   a client of this node --\                  /--> this node can serve it: its Group
 //                            >---> Pacer -----+---> a command with kOwnSession: Repeater
@@ -37,9 +38,10 @@ namespace quorate::node {
 //   expect(group)           ------- query ------->  promise(group, sender)
 //   on_notification(group)  <--- notification ----  on_applied(group)
 //
-// The serving node records the request (promise()) before it serves the query, so no entry is
-// missed in between. The record is only in memory and is lost if that node crashes. So when a link
-// breaks, the sender acts as if all groups had notified it.
+// The serving node calls promise() before it runs the query, so that it cannot miss an entry
+// applied in between. Promises are kept only in memory, and a crash loses them. So when the
+// connection to a peer breaks, the querying node acts as if it had received a notification for
+// every group.
 class Notifications final : private state::AppliedListener {
  public:
   using Send = UniqueFunction<void(NodeId peer, GroupId group)>;
@@ -109,8 +111,8 @@ class Requests final : private ForwardRoutes, private Pacer::Host {
   // ---- from the clients of this node; see state::Proposer -------------------------------------
   void propose(const state::Command& command, state::Done&& done);
   void query(const state::Query& query, state::Done done);
-  // Like query(), for any kind of request other than a command, and without throttling by the
-  // Pacer.
+  // Routes a request that is not written to the log, such as a query or a client's heartbeat.
+  // Unlike query(), this function does not throttle large requests.
   void read(ForwardKind kind, const state::Query& query, state::Done done);
   [[nodiscard]] state::LocalRead read_here(GroupId id, state::ServiceId service,
                                            state::ReadMode mode);
@@ -118,9 +120,9 @@ class Requests final : private ForwardRoutes, private Pacer::Host {
   // ---- from its groups --------------------------------------------------------------------------
   // The term in which this node leads the group, or zero if it does not.
   [[nodiscard]] Term term_led(GroupId id) const;
-  // take_back() forwards a command that this node accepted as the leader, but that it never logged
-  // or whose entry was overwritten. With `first`, the command goes to the head of the group's retry
-  // queue.
+  // take_back() reroutes a command that this node accepted as the leader but could not commit: the
+  // command was never logged, or its log entry was overwritten. If `first` is true, the command
+  // goes to the head of the group's retry queue.
   struct TakenBack {
     Instant deadline;
     bool first = false;
@@ -143,8 +145,7 @@ class Requests final : private ForwardRoutes, private Pacer::Host {
   }
 
   // ---- for the node -----------------------------------------------------------------------------
-  // Sets the function that returns the nodes with a replica of a group. Placement provides it, from
-  // the cluster map.
+  // Sets the callback that looks up, in the cluster map, which nodes have a replica of a group.
   void set_routes(UniqueFunction<std::vector<NodeId>(GroupId)> routes) {
     routes_ = std::move(routes);
   }
@@ -163,7 +164,7 @@ class Requests final : private ForwardRoutes, private Pacer::Host {
     forwarder_.refuse_all(status);
     repeater_.refuse_waiting(status);
   }
-  // True if no request needs a tick.
+  // True if no request is waiting, so that tick() has nothing to do.
   [[nodiscard]] bool is_idle() const { return forwarder_.parked() == 0 && repeater_.is_idle(); }
 
  private:

@@ -115,8 +115,8 @@ bool SnapshotTaker::hole_stays(Instant now) {
   return now - hole_seen_ >= kRepairTimeout;
 }
 
-// Memory usage alone may underestimate the state by far, because a state machine may have spilled
-// most of its data to files. So the size of the last snapshot, which has all data, counts too.
+// Estimates the size of the state as the larger of its memory usage and its last snapshot. Memory
+// usage alone may be far too low, because most of the data may have been spilled to files.
 uint64_t SnapshotTaker::state_bytes() const {
   const uint64_t in_memory = state_.machine().memory_bytes();
   for (const wal::SnapshotInfo& info : storage_.snapshots().list()) {
@@ -399,8 +399,8 @@ bool SnapshotInstaller::begin_restore(const raft::SnapshotMeta& meta) {
 void SnapshotInstaller::step() {
   Result<std::string> piece = reader_->read(offset_, context_.options.snapshot_step_bytes);
   if (!piece.ok()) {
-    // The file may have been replaced by an identical one of the same name. Reopen it and start
-    // over.
+    // The read may have failed because an identical copy has replaced the snapshot file. Reopen the
+    // file and start over.
     if (++attempts_ < kRestoreAttempts && begin_restore(meta_)) {
       return;
     }
@@ -433,8 +433,9 @@ void SnapshotInstaller::step() {
   });
 }
 
-// The file's checksum was verified, so a snapshot that the machine cannot load comes from a newer
-// release. The replica halts, but still stores the log after the snapshot.
+// Completes the installation of a snapshot. If `restored` is an error, the snapshot must come from
+// a newer release, because its checksum was correct. In that case the replica halts, but still
+// stores the log after the snapshot.
 void SnapshotInstaller::finish(const Status& restored) {
   ASSERT(stamp_bytes_.size() == kStampBytes, "the snapshot ends before its timestamp");
   reader_.reset();

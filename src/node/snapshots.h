@@ -112,10 +112,11 @@ class SnapshotInstaller : private SnapshotJob {
  public:
   class Owner {
    public:
-    // Called before the snapshot replaces the state machine. The owner must abort any paused
-    // command.
+    // Must abort the paused command, if there is one. Called before the snapshot replaces the state
+    // machine.
     virtual void stop_work() = 0;
-    // `restored` says whether the machine could load the snapshot.
+    // Called when the restore ends. `restored` is an error if the state machine could not load the
+    // snapshot.
     virtual void on_restored(const raft::SnapshotMeta& meta, Stamp stamp,
                              const Status& restored) = 0;
 
@@ -130,8 +131,8 @@ class SnapshotInstaller : private SnapshotJob {
 
  private:
   // Returns true while the snapshot's last piece is being written or the state machine is being
-  // restored. GroupState::is_rebuilding() mirrors this value. It stays true after a read error,
-  // which stops the node.
+  // restored. GroupState::is_rebuilding() has the same value. If the snapshot cannot be read, the
+  // value stays true and the node stops.
   [[nodiscard]] bool busy() const { return finishing_ || reader_ != nullptr; }
   void set_finishing(bool finishing);
   [[nodiscard]] bool goes_on(const raft::SnapshotWrite& first);
@@ -140,7 +141,7 @@ class SnapshotInstaller : private SnapshotJob {
   // Returns false if the snapshot no longer exists.
   [[nodiscard]] bool begin_restore(const raft::SnapshotMeta& meta);
   void step();
-  // `restored` says whether the machine could load the snapshot.
+  // Ends the restore. `restored` is an error if the state machine could not load the snapshot.
   void finish(const Status& restored);
 
   SnapshotTaker& taker_;

@@ -20,8 +20,8 @@ void Speculation::run(state::Yielder* yielder) {
   state::BatchCommand command;
   bool goes_on = true;
   for (size_t ordinal = 0; goes_on && reader.next(command); ++ordinal) {
-    // An ordinary command only has to run now if a later speculative command (such as a script)
-    // could see its effects. Any other command is just copied into the log entry.
+    // Speculative commands, such as scripts, run now, before they are logged. So do the earlier
+    // commands whose effects they could see. All other commands are only copied into the log entry.
     if (ordinal >= speculative.commands ||
         (speculative.services & service_bit(command.service)) == 0) {
       goes_on = add(command);

@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-// Speculation: the leader runs a batch with speculative commands (state/machine.h), such as
-// scripts, before it proposes it. It undoes the changes, and logs their effects instead of the
-// commands.
+// Speculation: executes a batch on the leader before the batch is proposed. This is needed for
+// speculative commands (state/machine.h), such as scripts, which only the leader may run. The
+// leader then undoes the changes, and logs the effects of these commands in place of the commands
+// themselves.
 //
 //   the batch   spec spec      | plain spec plain | spec ...
 //               take_answers() | entry()          | the next batch
@@ -32,8 +33,8 @@ namespace quorate::node {
 
 class Speculation final : public state::LongWork, private state::Yielder {
  public:
-  // Once the speculation has run for this long, it starts no further speculative command. The
-  // remaining commands go into the next batch.
+  // The time budget for executing one batch. Once it is used up, no further speculative command
+  // (such as a script) is started. The remaining commands go into the next batch.
   static constexpr Duration kLongEnough = Duration::millis(100);
 
   struct Subject {
@@ -62,9 +63,9 @@ class Speculation final : public state::LongWork, private state::Yielder {
   // The command that is running, or that ran last.
   [[nodiscard]] const state::BatchCommand& command() const { return command_; }
 
-  // The results, valid once is_over(). take_answers() returns the answers of the first commands of
-  // the batch, which changed nothing and are not logged. entry() is the payload to log for the next
-  // entry_commands() commands; it may be empty.
+  // These results are valid once is_over(). Commands at the start of the batch that changed nothing
+  // are not logged; take_answers() returns their answers. The commands after them form one log
+  // entry: entry() is its payload, which may be empty, and entry_commands() is their number.
   [[nodiscard]] std::vector<std::string> take_answers() { return std::move(answers_); }
   [[nodiscard]] const Buffer& entry() const { return entry_; }
   [[nodiscard]] size_t entry_commands() const { return entry_commands_; }
@@ -78,8 +79,8 @@ class Speculation final : public state::LongWork, private state::Yielder {
   };
 
   [[nodiscard]] Extent extent() const;
-  // These functions process one command. They return false if the log entry can take no more
-  // commands; the given command may then have been left out too.
+  // These functions process one command. They return false if the size or time limit was reached.
+  // The log entry then ends before this command.
   [[nodiscard]] bool run_speculative(state::BatchCommand command);
   [[nodiscard]] bool add(const state::BatchCommand& command);
   [[nodiscard]] state::SpeculationResult speculate(const state::BatchCommand& command);

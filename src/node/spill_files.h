@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
-// SpillFiles: the files that hold the spilled data of a node's machines (state/spill.h).
+// SpillFiles: the files for data that a node's state machines move out of memory (state/spill.h).
 //
 //   spill/<area>-<file>    one range of an area's address space, as a sparse file
 //
-// An area is the address space of one state machine's Spill. Its number is never reused within the
-// process. Files left by an earlier process are removed at startup.
+// Each state machine spills into its own address space, called an area. A process never reuses an
+// area number. Files left by an earlier process are removed at startup.
 #pragma once
 
 #include <map>

@@ -141,8 +141,8 @@ Result<std::optional<Identity>> load_identity(env::Disk& disk) {
     }
     const Result<Identity> decoded = decode_identity(**bytes);
     if (!decoded.ok()) {
-      // Keep the first error. If the other copy failed with an I/O error, that is the more useful
-      // one to report, because the copy may be readable at the next start.
+      // If reading the other copy has already failed, keep that error. It may be a transient I/O
+      // error, which is more useful to report than the corruption of this copy.
       damage = damage.ok() ? decoded.status() : damage;
       stale = true;
     } else if (good.empty()) {

@@ -30,8 +30,9 @@ namespace quorate::node {
 // a damaged copy.
 //
 // A directory becomes "established" when the first log entries of its groups are durable. Until
-// then the node has never voted, so an interrupted first start may begin again from scratch. An
-// established node never creates groups from its options, because replicas may have moved since.
+// then the node has never voted, so an interrupted first start may begin again from scratch.
+// Afterwards, the node never creates the initial groups from its startup options again, because
+// their replicas may have moved to other nodes.
 
 struct Identity {
   uint64_t cluster_id = 0;
@@ -52,14 +53,15 @@ struct Identity {
 [[nodiscard]] std::string encode(const Identity& identity);
 [[nodiscard]] Result<Identity> decode_identity(std::string_view bytes);
 
-// Returns nothing if the directory is new. Fails if no copy is usable: with kCorrupted if all are
-// damaged, otherwise with the disk's error.
+// Reads the identity file, which is stored in two copies. Returns nothing if the directory is new.
+// Fails if neither copy is usable: with the I/O error if there was one, or else with kCorrupted.
 [[nodiscard]] Result<std::optional<Identity>> load_identity(env::Disk& disk);
 // Writes and syncs both copies of the identity file. Blocks.
 [[nodiscard]] Status store_identity(env::Disk& disk, const Identity& identity);
 
-// These read and write the version of the program that last used the directory; it is empty if
-// unknown. It is used only in error messages, so write errors are ignored.
+// These functions read and write the version of the program that last used the data directory.
+// load_program() returns "" if the version is unknown. store_program() ignores errors, because the
+// version is used only in error messages.
 [[nodiscard]] std::string load_program(env::Disk& disk);
 void store_program(env::Disk& disk, const std::string& program);
 
@@ -75,7 +77,8 @@ class ClockFile {
 
   // The cluster time minus the monotonic clock, as the previous process saved it.
   [[nodiscard]] std::optional<Duration> load();
-  // Writes the offset if it has changed by 0.1 s or more. Errors are ignored.
+  // Saves `offset`, the cluster time minus the monotonic clock, if it has changed by 0.1 s or more.
+  // Errors are ignored.
   void save(Duration offset);
 
  private:
@@ -86,14 +89,14 @@ class ClockFile {
 
 // SnapshotBacklog: limits the write rate while the snapshots of a node cannot keep up with its log.
 //
-// A group is "behind" if its log has grown to twice the size that triggers a snapshot. The combined
-// write rate of these groups is limited to half of the speed at which the node writes snapshots. So
-// in the time that it takes to snapshot all of them, their logs grow by at most half the size of
-// the node's state. The class does no I/O and reads no clock.
+// A group is "behind" if its log has grown to twice the size that triggers a snapshot. Together,
+// these groups may write to their logs at half the speed at which the node writes snapshots. This
+// lets the snapshots catch up: for each 2 MB of snapshots written, those logs grow by at most 1 MB.
+// The class does no I/O and reads no clock.
 class SnapshotBacklog {
  public:
-  // If no snapshot data has been written for this long, the write rate is no longer limited.
-  // Otherwise one hung disk would stop the writes on the other nodes too.
+  // If snapshots have made no progress for this long, writes are no longer throttled. This node's
+  // disk may be hung, and must not block writes that the other nodes could commit.
   static constexpr Duration kStalledAfter = Duration::seconds(2);
 
   void set_behind(GroupId group, bool is_behind);
@@ -126,21 +129,23 @@ class Storage {
   // Opens the snapshots and then the log, and returns what it found in the log.
   [[nodiscard]] Result<wal::Wal::Opened> open_log(env::Clock& clock, const wal::Options& options);
 
-  // These write the identity file if the value changes, and update identity() only once that is
-  // durable.
+  // These setters rewrite the identity file if the value changes. identity() shows the new value
+  // only after the file is durable.
   [[nodiscard]] Status set_size(uint32_t groups, uint32_t partitions);
   [[nodiscard]] Status set_level(uint8_t level);
   [[nodiscard]] Status set_suspects(std::span<const GroupId> ids, bool suspect);
   // Marks the directory as belonging to a running cluster (Identity::established), and syncs that
   // mark. Called once the initial log entries of the groups are durable.
   [[nodiscard]] Status establish();
-  // Like establish(), but only in memory. The next change of the identity writes it to disk.
+  // Like establish(), but sets the flag only in memory. The flag becomes durable the next time that
+  // the identity file is written.
   void establish_later() { identity_.established = true; }
-  // Saves the offset of the cluster time, so that the next process can continue with it
-  // (ClockFile).
+  // Saves the difference between the cluster time and the monotonic clock, so that the cluster time
+  // can be restored after a restart (see ClockFile).
   void save_time();
 
-  // Only one snapshot is written at a time on a node. These acquire and release the right to do so.
+  // A node writes only one snapshot at a time. begin_snapshot() returns false if another snapshot
+  // is being written.
   [[nodiscard]] bool begin_snapshot() { return !std::exchange(is_snapshotting_, true); }
   void end_snapshot() { is_snapshotting_ = false; }
   [[nodiscard]] bool is_snapshotting() const { return is_snapshotting_; }

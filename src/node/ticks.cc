@@ -41,8 +41,8 @@ void Ticks::arm(bool is_idle) {
   tick_at_ = context_.clock.now() + context_.options.tick;
   if (active_.empty() && is_idle) {
     tick_at_ = std::max(tick_at_, beat_at_);
-    // Pretend that the previous tick is one interval before the next, so that begin() does not
-    // mistake the long sleep for a stall of the process.
+    // begin() treats a long gap since ticked_at_ as a stall of the process. This long sleep is
+    // intended, so move ticked_at_ forward to one tick interval before the wake-up.
     ticked_at_ = tick_at_ - context_.options.tick;
   }
   timer_ = context_.timer.start(tick_at_, [this] {
@@ -53,8 +53,8 @@ void Ticks::arm(bool is_idle) {
 
 // After a stall of this process, the messages of leaders and followers are still in the socket
 // buffers. Checking timeouts first would depose healthy leaders, in thousands of groups at once. So
-// one tick is skipped, to read the input first. Two ticks in a row are never skipped, or a starved
-// node would get none.
+// one tick is skipped, to read the input first. The tick after a skipped one always runs, so that a
+// node that stalls constantly still gets ticks.
 bool Ticks::begin() {
   stall_seen_ = context_.now - ticked_at_ > kStall && !stall_seen_;
   ticked_at_ = context_.now;
@@ -69,8 +69,8 @@ void Ticks::tick_groups() {
       continue;
     }
     Ticked& group = *active_[i].group;
-    // Defer the tick until after the group's work: an append may make the tick's heartbeat or
-    // commit message unnecessary.
+    // A dirty group has pending work, so tick it after that work. If the work sends log entries to
+    // the followers, the tick may no longer need to send a heartbeat or the commit index.
     if (group.dirty) {
       group.tick_due = true;
       ++i;

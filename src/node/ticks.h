@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 // Ticks: the one timer of a node, and the list of groups that need it.
 //
-// A group that is idle and sends no heartbeats (quiet) is not in the list, and an active group says
-// when it needs its next tick. So thousands of idle groups cost nothing. If all groups are quiet,
-// the timer fires only for the heartbeats between nodes (the "beat").
+// A group is "quiet" if it is idle and sends no heartbeats. Quiet groups are not in the list, so
+// thousands of them cost nothing. Every other group says when it needs its next tick. If all groups
+// are quiet, the timer fires only for the heartbeats between nodes (the "beat").
 #pragma once
 
 #include <cstdint>
@@ -51,11 +51,12 @@ class Ticks {
   // Makes the group receive the next tick, and further ticks while its wants_ticks() is true.
   void activate(Ticked& group);
   void deactivate(Ticked& group);
-  // Schedules the group's next tick, after it has finished its work.
+  // Schedules the group's next tick. Call it when the group has finished its pending work.
   void await(Ticked& group);
 
-  // Starts the timer. `is_idle` is true if the node, apart from its groups, needs no tick. If no
-  // group needs a tick either, the timer is set for the next heartbeat between nodes.
+  // Sets the timer for the next tick. `is_idle` says that the node has no periodic work of its own.
+  // If the node is idle and no group needs ticks, the timer waits for the next heartbeat between
+  // nodes.
   void arm(bool is_idle);
   // Begins a tick. Returns false if the tick must be skipped because the process has stalled.
   [[nodiscard]] bool begin();

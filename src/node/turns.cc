@@ -202,8 +202,8 @@ void Turns::release_held() {
     }
     held_.clear();
   } else if (hold_timer_ == env::TimerId::kNone) {
-    // These groups delay their proposals until the current replication round ends. The round would
-    // never end if a group in it had no quorum, so a timer limits the wait.
+    // To batch their proposals, these groups wait until the groups that proposed earlier have
+    // applied their entries. A group without a quorum never does, so a timer limits the wait.
     hold_timer_ = context_.timer.start(now + Rounds::kWorthWaiting, [this] {
       hold_timer_ = env::TimerId::kNone;
       release_held();

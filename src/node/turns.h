@@ -13,8 +13,8 @@
 // There is no fixed batching delay. A batch consists of the commands that arrived during the
 // previous sync or, if replication is fast, during the previous replication round (see Rounds).
 //
-// A caller's callback may destroy any group in the middle of a turn. forget() must be called for
-// that group, and each loop here checks its list again after a callback.
+// A callback that runs during a turn may destroy any group. The code that destroys a group must
+// call forget(). The loops over groups in this class therefore recheck their list after a callback.
 #pragma once
 
 #include <algorithm>
@@ -48,9 +48,9 @@ namespace quorate::node {
 
 class Flushes {
  public:
-  // Proposals that arrive during a flush wait for its end, to form a larger batch (group commit).
-  // They wait no longer than this, because followers with faster disks could commit them without
-  // this node's disk.
+  // The longest time that proposals wait for the current flush to end, to form a larger batch
+  // (group commit). The wait is limited so that a slow disk on the leader does not block writes: a
+  // majority of followers can make an entry durable without the leader's disk.
   static constexpr Duration kWorthWaiting = Duration::millis(100);
   // A disk that has not finished a flush after this time counts as hung.
   static constexpr Duration kHangs = Duration::seconds(1);
@@ -68,7 +68,7 @@ class Flushes {
     std::vector<raft::Message> messages;
   };
 
-  // Registers a group that waits until everything appended to the WAL so far is durable.
+  // Makes a group wait for the next flush, after which everything now in the WAL is durable.
   void add(const Waiting& waiting) { next_.groups.push_back(waiting); }
   // Like add() above, and also takes over the messages in `after`, which may only be sent once the
   // flush is complete.
@@ -78,6 +78,7 @@ class Flushes {
     std::move(after.begin(), after.end(), std::back_inserter(next_.messages));
     after.clear();
   }
+  // Records the start of a flush, which covers all groups that are waiting now.
   // REQUIRES: no flush is in progress, and clear() was called after the previous flush.
   void begin(Instant now) {
     began_ = now;
@@ -99,7 +100,8 @@ class Flushes {
   [[nodiscard]] bool is_worth_waiting_for(Instant now) const {
     return began_.has_value() && now - *began_ < kWorthWaiting;
   }
-  // True if the disk hangs and `matters` returns true for one of the waiting groups.
+  // True if a hung flush blocks a group that the caller cares about. A flush counts as hung after
+  // kHangs. The predicate `matters` selects the relevant groups among those waiting for the disk.
   template <class Matters>
   [[nodiscard]] bool hangs(Instant now, const Matters& matters) const {
     return began_.has_value() && now - *began_ >= kHangs &&
@@ -177,8 +179,9 @@ class Listeners {
   }
   void note_changed(GroupId id) { changed_.push_back(id); }
 
-  // Reports the collected events. If `is_occupied(id)` is true, a long command is paused in that
-  // group and its state cannot be read, so the group is reported in a later call.
+  // Notifies the listeners of the collected events. `is_occupied(id)` tells whether a group is in
+  // the middle of applying a long command. Listeners cannot read the state of such a group, so its
+  // notification is postponed to a later call.
   template <class IsOccupied>
   void notify(const IsOccupied& is_occupied) {
     reported_.clear();
@@ -251,14 +254,16 @@ class Rounds {
   [[nodiscard]] bool holds() const {
     return usual_ < kWorthWaiting && (just_ended_ || (!gathering_ && under_way(now_)));
   }
-  // Returns what holds() will return in the next iteration of the event loop.
+  // Returns true if groups should hold back their proposals in the next iteration of the event loop
+  // (see holds()).
   [[nodiscard]] bool will_hold(Instant now) const {
     return usual_ < kWorthWaiting && under_way(now);
   }
 
-  // Called when a group proposes an entry. Returns the number of the round that the group joins,
-  // which it must later pass to leave(). Returns zero, and does not count the group, if a round
-  // from an earlier iteration of the event loop is still in progress.
+  // Adds a group that proposes an entry to the replication round. Returns the round's number, which
+  // the group must later pass to leave(). A round can be joined only in the iteration of the event
+  // loop in which it began. While an older round is in progress, the group joins nothing and the
+  // result is zero.
   [[nodiscard]] uint64_t join() {
     if (!gathering_ && under_way(now_)) {
       return 0;
@@ -312,7 +317,8 @@ class Turns {
     // Runs one iteration of the node's work. The event loop calls it after schedule(), once it has
     // read the available input.
     virtual void turn() = 0;
-    // Sends the frames and starts a flush. Returns true if there was anything to send or to write.
+    // Sends the queued messages to the other nodes, and starts a WAL flush. Returns true if there
+    // was anything to send or to write.
     virtual bool send_and_flush() = 0;
 
    protected:
@@ -339,8 +345,8 @@ class Turns {
   void note_restored(Group& group);
   // Removes the group from all lists.
   void forget(Group& group);
-  // Calls work() and apply_committed() of all dirty groups. If `crowded`, it does so block by
-  // block; see is_crowded().
+  // Calls work() and apply_committed() of all dirty groups. If `crowded` (see is_crowded()), the
+  // groups are processed in blocks that are small enough to fit into the CPU caches.
   void advance(bool crowded);
 
   // Returns true if the group should hold back its proposals until the current WAL flush or

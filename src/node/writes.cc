@@ -81,8 +81,8 @@ bool Writes::propose_next(const Expiry& expiry, Instant now) {
       return false;
     }
   }
-  // The batch must wait if its speculative execution is still running, or has not begun because the
-  // log is not yet fully applied.
+  // A batch that needs speculative execution must wait until that execution has finished. The
+  // execution may not even have begun, because the whole log must be applied first.
   if (speculation_ != nullptr ? !speculation_->is_over() : proposals_.next_is_speculative()) {
     return false;
   }
@@ -146,8 +146,8 @@ void Writes::propose_due(Expiry& expiry, Instant now) {
     return;
   }
   // Expire nothing until this leader has applied an entry of its own term, and so all entries of
-  // earlier leaders. Otherwise the expiry command could remove lock owners that this leader does
-  // not know yet, even new ones if its clock is far ahead.
+  // earlier leaders. Unapplied entries may create lock owners, which the expiry command could
+  // wrongly remove. If this leader's clock is far ahead, even a just-created owner looks expired.
   if (log_.raft().term_at(state_.applied()) != log_.raft().term() &&
       !MUTANT(ends_what_it_has_not_seen)) {
     return;
@@ -167,10 +167,10 @@ void Writes::propose_due(Expiry& expiry, Instant now) {
   }
 }
 
-// If a command of the oldest batch times out, the batch changes, so its cache invalidations and its
-// speculative execution must be redone. The change is detected with batches_taken(). Comparing the
-// number of pending commands would not work, because the callback of the failed command may add a
-// new one at once.
+// Fails the pending commands that have timed out. If this changes the oldest batch, the batch's
+// cache invalidations and speculative execution must be redone. batches_taken() detects such a
+// change. The number of pending commands would not, because the callback of a failed command may
+// add a new command at once.
 void Writes::sweep(Instant now) {
   const uint64_t taken = proposals_.batches_taken();
   proposals_.sweep(now, speculation_ != nullptr && !speculation_->is_over());
@@ -224,8 +224,8 @@ bool Writes::may_begin_speculation(const Expiry& expiry) const {
 }
 
 void Writes::advance_speculation() {
-  // The result is only valid as the next entry in the same term. Cancel if the leadership has
-  // changed, or if a membership change has taken that log index.
+  // A speculative result is only valid for the term and log index for which it was computed. Cancel
+  // the execution if the leadership has changed, or if a membership change has taken that index.
   if (!log_.leads() || log_.raft().term() != speculation_->term() ||
       log_.raft().last_index().next() != speculation_->apply_context().index) {
     speculation_->cancel();
@@ -244,8 +244,9 @@ void Writes::advance_speculation() {
   }
 }
 
-// Responds to the commands at the front of the batch that changed nothing and so need no log entry.
-// Afterwards the next batch consists of exactly the commands that the speculation's entry covers.
+// Splits the batch after its speculative execution. The commands at the front that changed nothing
+// need no log entry, and get their responses here. The commands whose effects are in
+// speculation_->entry() become the next batch to propose.
 void Writes::answer_speculative() {
   std::vector<std::string> answers = speculation_->take_answers();
   proposals_.cut_next(answers.size() + speculation_->entry_commands());
@@ -266,9 +267,12 @@ void Writes::answer_speculative() {
 }
 
 // Delivers the result of a read-only script when the leader has no lease. A quorum must first
-// confirm that this replica is still the leader, so the function issues an empty linearizable query
-// and responds when that completes. If the term has changed by then, the script is executed again.
-// The query may be forwarded to another leader, so its callback may outlive this replica.
+// confirm the leadership, so this function issues an empty linearizable query. When the query
+// completes, `answer` is sent if this node still leads in the same term. If not, the script runs
+// again.
+//
+// The query's callback may outlive this replica, because the query may be forwarded to a new
+// leader.
 void Writes::answer_after_round(const state::BatchCommand& command, std::string answer,
                                 state::Done done, Instant deadline) {
   WaitingRead read{

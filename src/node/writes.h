@@ -5,6 +5,9 @@
 //   batch --> speculative? --> wait until the log is applied --> speculate --> cache gate --> Raft
 //                  \-- no -----------------------------------------------------^  ^
 //   expiry command ---------------------------------------------------------------/
+//
+// A speculative batch, such as one with a script, runs on the leader before it is proposed. The
+// cache gate delays a write until no node can serve the old value from its cache.
 #pragma once
 
 #include <memory>
@@ -49,7 +52,8 @@ class Writes final : private state::AnswerSink {
   // ---- proposing --------------------------------------------------------------------------------
   // Adds the command to the open batch.
   void add(const state::Command& command, state::Done&& done, Instant deadline);
-  // Proposes the batches that need not wait.
+  // Proposes the queued batches in order, until one has to wait, for example for the write
+  // throttle.
   void propose_batches(const Expiry& expiry, Instant now);
   // Proposes an expiry command if anything has expired.
   void propose_due(Expiry& expiry, Instant now);
@@ -60,14 +64,14 @@ class Writes final : private state::AnswerSink {
   void sweep(Instant now);
 
   // ---- applying ---------------------------------------------------------------------------------
-  // Must be called before each call of GroupState::apply(); a long entry takes several. If the
-  // entry was proposed here, returns the sink that passes its results to the waiting callers;
-  // end_entry() must then be called once it is completely applied. Otherwise returns null.
+  // Must be called before each call of GroupState::apply(), even if one long entry needs several
+  // calls. Returns null unless this replica proposed the entry. A non-null sink passes the entry's
+  // results to the waiting callers; in that case, call end_entry() once the entry is fully applied.
   [[nodiscard]] state::AnswerSink* begin_entry(const raft::Entry& entry);
   void end_entry();
-  // Returns true once this group has applied the entry that it proposed in the node's shared
-  // replication round (Rounds in turns.h). The caller must then call leave_round(). It must also do
-  // so when the replica's role changes.
+  // The groups of a node replicate in shared rounds (Rounds in turns.h). Returns true once this
+  // group has applied the entry that it proposed in its round. The caller must call leave_round()
+  // when this returns true, and whenever the replica's role changes.
   [[nodiscard]] bool is_round_over() const { return round_ != 0 && state_.applied() >= round_end_; }
   void leave_round();
   [[nodiscard]] Proposals& proposals() { return proposals_; }
@@ -78,11 +82,11 @@ class Writes final : private state::AnswerSink {
 
   // ---- speculation ------------------------------------------------------------------------------
   [[nodiscard]] bool may_begin_speculation(const Expiry& expiry) const;
-  // Returns the speculative execution of the next batch (speculation.h), from its start until its
-  // entry is proposed. Otherwise returns null.
+  // Returns the speculative execution of the next batch (speculation.h), or null if none has
+  // started. The object exists until the batch is proposed or the execution is discarded.
   [[nodiscard]] Speculation* speculation() const { return speculation_.get(); }
-  // Discards the speculative execution. REQUIRES: GroupState::stop() has aborted it if it was
-  // paused.
+  // Discards the speculative execution. If the execution is paused, call GroupState::stop() first
+  // to abort it.
   void forget_speculation() { speculation_.reset(); }
 
  private:
@@ -92,8 +96,8 @@ class Writes final : private state::AnswerSink {
   // Updates is_throttled() for the next batch, and returns it.
   [[nodiscard]] bool check_throttle(Instant now);
   void charge_throttle(size_t bytes, Instant now);
-  // Runs the speculative execution for one time slice. Discards it if it was cancelled, or has
-  // finished with nothing to log.
+  // Runs the speculative execution for one time slice. An execution that was cancelled, or that
+  // finished with nothing to write to the log, is discarded.
   void advance_speculation();
   void answer_speculative();
   void answer_after_round(const state::BatchCommand& command, std::string answer, state::Done done,

@@ -23,8 +23,8 @@ constexpr uint64_t kLargeBytes = 512 * 1024;
 // freeing blocks stalls the device: for 30 ms if a snapshot of 150 MB is freed at once, but only
 // for 0.25 ms per piece.
 constexpr uint64_t kLeavingPieceBytes = 512 * 1024;
-// The pause between two truncations of a removed file. It is long enough not to slow down other I/O
-// much, and short enough to free space faster than new data is written.
+// A large removed file is truncated piece by piece, with this pause in between. The pause leaves
+// time for other I/O, but space is still freed faster than new data is written.
 constexpr Duration kLeavingPause = Duration::millis(2);
 
 constexpr char kLockName[] = "lock";
@@ -233,9 +233,9 @@ void Disk::rename_durably(const std::string& source, const std::string& target, 
 
 Status Disk::remove(const std::string& path) {
   RETURN_IF_ERROR(check_path(path));
-  // Unlinking a closed file blocks while the kernel frees its pages and blocks: 45 ms for a freshly
-  // written snapshot of 160 MB. Holding the file open defers that work. So a large file is opened
-  // first, then unlinked, and then truncated piece by piece.
+  // Unlinking a closed file is slow, because the kernel frees all its space at once: 45 ms for a
+  // freshly written snapshot of 160 MB. Holding the file open defers that work. So a large file is
+  // opened first, then unlinked, and then truncated piece by piece.
   if (const int held = open_large(root_, path); held >= 0) {
     const bool removed = ::unlinkat(root_, path.c_str(), 0) == 0;
     const int error = errno;

@@ -33,7 +33,8 @@ class Disk final : public env::Disk {
     EngineKind engine = EngineKind::kUring;
   };
 
-  // Creates the root if it is missing. Fails with kUnavailable if another process holds it.
+  // Creates the directory `root` if it is missing. Fails with kUnavailable if another process has
+  // locked the directory.
   [[nodiscard]] static Result<std::unique_ptr<Disk>> open(Loop& loop, const std::string& root,
                                                           Options options);
   [[nodiscard]] static Result<std::unique_ptr<Disk>> open(Loop& loop, const std::string& root) {

@@ -79,8 +79,8 @@ Status write_past_cache(FileState& file, uint64_t offset, std::string_view block
   return sync_of(file);
 }
 
-// Writes whole blocks from unaligned memory with direct I/O. They are copied into an aligned buffer
-// in pieces that are small enough not to occupy the disk for long.
+// Writes whole blocks from unaligned memory with direct I/O, by copying them through an aligned
+// buffer. The data is written in small pieces, so that no single write occupies the disk for long.
 Status write_pieces(FileState& file, uint64_t offset, std::string_view blocks) {
   if (file.aligned == nullptr) {
     file.aligned.reset(static_cast<char*>(std::aligned_alloc(kBlock, kAsideBytes)));
@@ -451,8 +451,8 @@ void Side::work_at(Task& task) {
 // ---- a file ------------------------------------------------------------------------------------
 
 File::~File() {
-  // A sync may still be in flight. It need not be awaited, because the kernel has its own reference
-  // to the file, and the engine keeps the FileState alive.
+  // There is no need to wait for a sync in flight. The kernel has its own reference to the file,
+  // and the I/O engine that runs the sync keeps the FileState alive.
   state_->open = false;
   state_->queued.clear();
 }

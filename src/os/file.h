@@ -45,13 +45,13 @@ namespace quorate::os {
 
 // Direct: writes one file's synced data with direct I/O, bypassing the page cache.
 //
-// A buffered write with a sync makes the kernel search for the file's dirty pages, and occupies a
-// worker that waits for the data and then for the device flush. A direct, self-syncing write
+// A buffered write with a sync makes the kernel search for the file's dirty pages. It also occupies
+// a kernel worker thread until the data is written and the device is flushed. A direct write
 // (O_DIRECT, RWF_DSYNC) is already on its way to the device when the system call returns. It must
 // consist of whole blocks in aligned memory, so the bytes are copied ("laid out") into a buffer:
 //
 //   file      | block        | block        | block        |
-//   was       | ........ end |
+//   old data  | ........ end |
 //   write                | offset .................... end |
 //   laid out  | head     | bytes                           |
 //
@@ -76,13 +76,14 @@ class Direct {
   [[nodiscard]] int descriptor() const { return descriptor_; }
   [[nodiscard]] std::string_view bytes() const { return {buffer_.get(), size_}; }
   [[nodiscard]] uint64_t offset() const { return offset_; }
-  // Lets a read see a direct write that is still in flight. `out` holds `filled` bytes that were
-  // read from the file at `offset`; the overlapping bytes of the write are copied over them.
-  // Returns the new number of valid bytes in `out`.
+  // Lets a read see a direct write that is still in flight. The caller has read `filled` bytes at
+  // `offset` from the file into `out`. This function copies the overlapping part of the write into
+  // `out`, and returns the new number of valid bytes there.
   [[nodiscard]] size_t show(uint64_t offset, std::span<char> out, size_t filled) const;
-  // Invalidates the cached last block, because the file was written in another way.
+  // Invalidates the cached copy of the last block. Call it when the copy may be stale, such as
+  // after a buffered write or a truncation.
   void forget() { knows_end_ = false; }
-  // Frees the buffer and closes the descriptor. The next lay() acquires them again.
+  // Frees the buffer and closes the O_DIRECT descriptor. The next direct write recreates both.
   void release();
   // Disables direct I/O for good, because the file system or the device rejects it.
   void forbid();
@@ -122,7 +123,8 @@ struct FileState {
   FileState(const FileState&) = delete;
   FileState& operator=(const FileState&) = delete;
 
-  // Starts the batch: moves `queued` to `running` and writes its pieces. True if it needs a sync.
+  // Starts a batch: moves the writes from `queued` to `running`, and writes their data to the page
+  // cache. Returns true if the batch needs a sync.
   [[nodiscard]] bool write_batch();
   // Like write_batch(), but prepares a direct write: moves `queued` to `running`, and copies the
   // data into the aligned buffer (`past`). Returns false, and starts nothing, if direct I/O is not

@@ -54,8 +54,8 @@ Link::Link(Setup setup, Socket socket, bool dialled)
       resolver_(setup_.loop.context()),
       dialled_(dialled) {}
 
-// The link is already closed, so only memory is freed here. That may happen as late as the
-// destruction of the loop's context.
+// The destructor only frees memory, because the link is already closed. It may run as late as the
+// destruction of the event loop's context.
 Link::~Link() = default;
 
 void Link::dial(const std::string& host, uint16_t port, NodeId peer) {
@@ -140,7 +140,7 @@ void Link::begin() {
     return;
   }
   state_ = State::kGreeting;
-  // The dialling side identifies itself first. The accepting side checks that and then replies.
+  // The dialling node sends its identity first. The accepting node verifies it before replying.
   if (dialled_) {
     greet();
   }

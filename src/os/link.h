@@ -84,15 +84,15 @@ class Link final : public std::enable_shared_from_this<Link> {
   // Closes the link and reports `reason` to the owner's on_closed().
   void end(LinkEnd reason);
 
-  // Sends the handshake message (hello), which identifies this node and precedes all frames. To
-  // reject a peer whose node number is already in use, pass the address of the process that uses it
-  // as `other`.
+  // Sends the handshake message (hello), which identifies this node and precedes all frames. A
+  // non-empty `other` tells the peer that it is rejected because another process already uses its
+  // node number. `other` is the address of that process.
   void greet(const std::string& other = {});
   // With kFirst, a frame is queued ahead of all waiting frames, except earlier ones that were also
   // pushed with kFirst.
   enum class Order : uint8_t { kInTurn, kFirst };
   void push(std::string frame, Order order = Order::kInTurn);
-  // Writes the queued frames. Never calls the owner.
+  // Writes the queued frames. Never invokes a LinkOwner callback.
   void flush();
   // Called once per keepalive interval. Sends a keepalive if nothing else was sent, and ends the
   // link after `silent_ticks_max` calls without any data from the other side.
@@ -105,7 +105,7 @@ class Link final : public std::enable_shared_from_this<Link> {
   // "host:port" of the other end.
   [[nodiscard]] std::string address() const;
   [[nodiscard]] size_t queued_bytes() const { return queued_bytes_; }
-  // Returns true once tick() has seen that data arrived on this link.
+  // Returns true if the link has ever received data. The value is only updated by tick().
   [[nodiscard]] bool proven() const { return proven_; }
   // Returns true if TLS is off, or if the peer's certificate was issued for `node`.
   [[nodiscard]] bool is_certified_as(NodeId node);
@@ -164,8 +164,8 @@ class Link final : public std::enable_shared_from_this<Link> {
 
 [[nodiscard]] Result<std::shared_ptr<boost::asio::ssl::context>> make_tls(const TlsFiles& files);
 
-// True if the peer's certificate names this node, as a DNS subject alternative name or as its
-// common name.
+// True if the peer's certificate contains the name of `node`, such as "node-7", either as a DNS
+// subject alternative name or as the common name.
 [[nodiscard]] bool certificate_names(SSL* connection, NodeId node);
 
 // Fails if other nodes would reject the certificate in `context` as proof of this node's identity.

@@ -44,7 +44,8 @@ constexpr Duration kShortYield = Duration::millis(1);
 // or busy-poll, because next to a CPU-bound thread each yield costs a whole time slice.
 constexpr uint32_t kYieldsToSkip = 1024;
 
-// A spinning thread uses a processor that others may need, so only one spins at a time per process.
+// Returns the flag that a thread must hold while it busy-polls. Only one thread per process may
+// busy-poll at a time, because polling occupies a processor that other threads may need.
 std::atomic_flag& spin_permit() {
   static std::atomic_flag taken;
   return taken;
@@ -58,8 +59,8 @@ int checked(int descriptor) {
 }  // namespace
 
 struct Loop::Reactor {
-  // The hint 1 promises that only one thread runs the context; posting from other threads stays
-  // safe.
+  // The argument 1 is Asio's concurrency hint: only one thread runs this context. Other threads may
+  // still post to it.
   asio::io_context context{1};
   asio::posix::stream_descriptor wake{context, checked(::eventfd(0, EFD_NONBLOCK | EFD_CLOEXEC))};
   asio::posix::stream_descriptor alarm{
@@ -181,9 +182,9 @@ void Loop::yield_if_asked() {
   (void)yield();
 }
 
-// Yields the processor to other threads. Returns false if that took kShortYield or longer. An idle
-// loop should then sleep instead of yielding again, because the scheduler favours threads that wake
-// from sleep.
+// Yields the processor to other threads. Returns false if the yield took kShortYield or longer.
+// After such a slow yield, an idle loop should sleep instead of yielding again: the scheduler gives
+// the processor back sooner to a thread that wakes from sleep.
 bool Loop::yield() {
   const Instant begin = clock_.now();
   ::sched_yield();
@@ -251,7 +252,7 @@ bool Loop::spin() {
   } while (!found && yield() && clock_.now() < end);
   spin_permit().clear(std::memory_order_release);
   spin_luck_ = found ? std::min(spin_luck_ + 1, kSpinLuckMax) : std::max(spin_luck_ - 1, 0);
-  // If a timer is due, the loop must not sleep either, even though polling found no work.
+  // The loop must stay awake if polling found work or if a timer is due.
   return found || timers_.next() <= end;
 }
 
@@ -281,9 +282,9 @@ void Loop::post(Callback callback) {
   }
 }
 
-// Sets the kernel's timer, but only if it would otherwise fire too late. If it fires too early,
-// because a timer was cancelled, it is simply set again. So starting and cancelling timers usually
-// costs no system call.
+// Makes sure that the kernel timer (the alarm) fires no later than the loop's next timer is due. An
+// alarm that is set too early, because a timer was cancelled, is left alone and set again after it
+// fires. So starting and cancelling timers usually costs no system call.
 void Loop::arm_alarm() {
   const Instant next = timers_.next();
   if (next >= alarm_) {

@@ -42,9 +42,9 @@ namespace quorate::os {
 
 // TimerQueue: the timers of one loop, earliest first. Ties fire in the order they were added.
 //
-// It is a four-ary heap of small keys, with the callbacks in a separate table of slots. So sifting
-// moves only 24 bytes, and a slot knows its position in the heap. Adding, cancelling and taking a
-// timer cost O(log n) and need no allocation per timer.
+// It is a four-ary heap. The callbacks are in a separate table of slots, so a heap element has only
+// 24 bytes and is cheap to move. Each slot stores its timer's position in the heap, for cancel().
+// Adding, cancelling and taking a timer cost O(log n) and need no allocation per timer.
 //
 // Invariants:
 //   1. heap_[slots_[s].place].slot == s for every slot in use.
@@ -183,10 +183,10 @@ class Loop final : public env::Timer {
   enum class Phase : uint8_t { kStep, kSubmit, kSend, kDisk };
 
   struct Options {
-    // How long to busy-poll before sleeping in the kernel, because a wake-up from sleep costs tens
-    // of microseconds on a virtual machine. While it polls, a loop yields to threads that wait for
-    // its processor. At most one loop of a process polls at a time, and a loop whose polling keeps
-    // finding nothing rarely tries it.
+    // How long to busy-poll before sleeping in the kernel. Polling avoids the wake-up, which costs
+    // tens of microseconds on a virtual machine. A polling loop yields its CPU to waiting threads.
+    // Only one loop per process polls at a time. A loop polls less often if it keeps finding no
+    // input.
     Duration spin;
   };
 
@@ -198,8 +198,8 @@ class Loop final : public env::Timer {
     uint64_t handlers = 0;  // handlers run for sockets and other descriptors
     uint64_t timers = 0;
     uint64_t wakes = 0;  // how often post() had to wake the sleeping loop
-    // The time spent working, excluding the phase of blocking disk writes, whose duration does not
-    // grow with the load.
+    // The time that the loop has spent working, as a measure of its load. Blocking disk writes are
+    // not counted, because their duration does not grow with the load.
     Duration busy;
   };
 
@@ -232,10 +232,11 @@ class Loop final : public env::Timer {
   }
 
   // Returns true if this iteration has used up its time for input, or if the loop has not started.
-  // A handler with much work checks this between pieces, and posts the rest to context().
+  // A long-running input handler checks this regularly. On true, the handler stops and posts its
+  // remaining work to context().
   [[nodiscard]] bool took_enough() const { return clock_.now() >= take_in_end_; }
-  // Reports time that was spent on frames from other nodes, so that it does not count against the
-  // smaller input time budget for clients.
+  // Each iteration has a time budget for client input. This extends that budget by `time`, which
+  // the caller has spent on frames from other nodes and not on clients.
   void took_for_peers(Duration time) { clients_until_ = clients_until_ + time; }
 
   [[nodiscard]] boost::asio::io_context& context();
@@ -287,9 +288,11 @@ class Loop final : public env::Timer {
   bool asleep_ = false;  // true if the next post() must wake the loop
 };
 
-// Signals: delivers POSIX signals as callbacks on a loop, where they need not be async-signal-safe.
-// Use one object per signal number and process. Call ignore_broken_pipes() at the start of main(),
-// so that writing to a closed socket returns an error instead of raising SIGPIPE.
+// Signals: delivers POSIX signals as ordinary callbacks on an event loop, so the callbacks need not
+// be async-signal-safe. A process must have at most one Signals object for each signal number.
+//
+// Call ignore_broken_pipes() at the start of main(), so that writing to a closed socket returns an
+// error instead of raising SIGPIPE.
 
 class Signals {
  public:

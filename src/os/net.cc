@@ -94,13 +94,13 @@ class Net::Core final : public LinkOwner {
     std::shared_ptr<Link> dialing;
     Duration redial;  // the next backoff delay, before jitter
     env::TimerId redial_timer = env::TimerId::kNone;
-    // Set if this peer has rejected us because it is connected to another process with our node
-    // number: that process's address, and the time of the rejection.
+    // A peer rejects this process if another process with the same node number is connected to it.
+    // `other` is then the address of that process, and `other_at` the time of the rejection.
     std::string other = {};
     Instant other_at = {};
   };
-  // Returns a peer that has recently rejected us because another process has our node number, or
-  // null.
+  // Returns a peer that has recently rejected this process for using the same node number as
+  // another process. Returns null if there is no such peer.
   [[nodiscard]] const Peer* refuser() const;
 
   Loop& loop_;
@@ -134,9 +134,9 @@ class Net::Core final : public LinkOwner {
   // Accepted connections whose peer has not yet identified itself.
   std::vector<std::shared_ptr<Link>> greeting_;
   bool accepting_ = false;
-  // True once this process has had a working link and no peer has rejected it for a while. It then
-  // counts as the rightful user of its node number, and a rejection no longer makes it close its
-  // other links.
+  // True once this process has had a working link and no peer has rejected it for a while. The
+  // process then counts as the rightful user of its node number. If a peer later reports that
+  // number as a duplicate, the links to the other peers stay open.
   bool settled_ = false;
   std::shared_ptr<asio::ssl::context> tls_;
   std::vector<std::shared_ptr<Link>> unflushed_;
@@ -357,8 +357,8 @@ std::optional<LinkEnd> Net::Core::on_hello(Link& link, const Hello& hello) {
     return LinkEnd::kTwin;
   }
   std::shared_ptr<Link> older = peer.link;
-  // A second process claims this peer's node number. Keep the existing link, and tell the newcomer
-  // the address of the other process.
+  // A second process claims this peer's node number. Keep the link to the first process, and send
+  // the first process's address to the second.
   if (older != nullptr && older->process() != hello.process) {
     if (!link.dialled()) {
       link.greet(older->address());
@@ -472,8 +472,8 @@ bool Net::Core::send(NodeId id, std::string frame, Link::Order order) {
     return false;
   }
   link->push(std::move(frame), order);
-  // Frames are normally sent at the end of the loop's iteration, but a large backlog is sent at
-  // once. This iteration is probably a long one, and the receiver can start working meanwhile.
+  // Frames are normally sent at the end of the loop's iteration. A large backlog suggests that this
+  // iteration will be long, so send the backlog now to let the receiver start working on it.
   if (link->queued_bytes() >= limits::kFrameBytesTarget) {
     link->flush();
     return true;
@@ -498,8 +498,8 @@ void Net::Core::flush() {
   unflushed_.clear();
 }
 
-// Closes all links, because another process has this node's number. If the two processes each kept
-// some peers, both would act as that node.
+// Closes all links, because another process has this node's number. If each process stayed
+// connected to some of the peers, both would act as the same node.
 void Net::Core::withdraw() {
   std::vector<std::shared_ptr<Link>> links;
   for (const auto& [id, peer] : peers_) {
@@ -517,9 +517,9 @@ void Net::Core::withdraw() {
 }
 
 // Sends keepalives and closes silent links. In a large cluster, keepalives would dominate the
-// traffic, so both their interval and the timeout are longer. The timeout grows first (above 12
-// peers), and the interval later (above 16). So if two nodes briefly disagree about the cluster
-// size, neither combines the short timeout with the other's long interval.
+// traffic, so the keepalive interval and the timeout are longer. The timeout grows above 12 peers,
+// but the interval only above 16. Nodes may briefly disagree about the cluster size, and this gap
+// keeps a node from using the short timeout while its peer already uses the long interval.
 void Net::Core::tick() {
   const Duration pause = options_.keepalive * (peers_.size() > 16 ? 4 : 1);
   const Duration timeout = options_.dead_after * (peers_.size() > 12 ? 4 : 1);

@@ -2,10 +2,10 @@
 // Net: frames between nodes over TCP, optionally with TLS.
 //
 // One connection per pair of nodes carries both directions, so that TCP's ACKs travel with data.
-// Either side may dial. If both have, the connection dialled by the lower node number is kept; a
-// new connection from the same side replaces the old one. While a link to a peer exists, a second
-// process with that peer's node number is rejected and told why. That process keeps retrying, and
-// drops its links to all other peers until it succeeds (docs/decisions/links.md).
+// Either side may dial. If both do, the connection dialled by the lower node number is kept. If one
+// side dials twice, its new connection replaces the old one. While a link to a peer exists, a
+// second process with that peer's node number is rejected and told why. The rejected process drops
+// its links to all other peers, and retries until it is accepted (docs/decisions/links.md).
 //
 // The frames of one iteration of the event loop are sent together, with one system call per peer.
 // An idle link sends a keepalive every Options::keepalive, and a link that is silent for
@@ -43,8 +43,8 @@ class Net final : public env::Net {
   struct Options {
     NodeId self;
     uint64_t cluster = 0;  // the cluster id; 0 if not known yet, which accepts any cluster
-    // The address to listen on, as "host:port". Port 0 picks a free port. If it is empty, the node
-    // only makes outgoing connections.
+    // The address to listen on, as "host:port". Port 0 picks a free port. If the address is empty,
+    // the node only makes outgoing connections.
     std::string listen;
     std::optional<TlsFiles> tls;
     Duration keepalive = Duration::millis(250);
@@ -93,7 +93,7 @@ class Net final : public env::Net {
   [[nodiscard]] const Counters& counters() const;
   // Sets Options::cluster, once a joining node has learned the id of its cluster.
   void set_cluster(uint64_t cluster);
-  // Reloads the TLS files for new links. On failure, the old ones stay in use.
+  // Reloads the TLS files for new links. On failure, the previous TLS configuration stays in use.
   [[nodiscard]] Status reload_tls();
 
  private:

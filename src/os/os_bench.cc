@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Measures the layer below the core: syncs by both disk engines, and frames over loopback.
+// Benchmarks the I/O layer: disk syncs with both disk engines, and network frames over loopback.
 //
 //   quorate-os-bench [directory on the disk to measure [sync|net|all [ms per result]]]
 #include <fcntl.h>
@@ -61,7 +61,7 @@ const char* name_of(Disk::EngineKind engine) {
   return "";
 }
 
-// A file that has already been written once, like the preallocated segments of the log.
+// The file that the benchmark writes to. It is filled beforehand, like a preallocated WAL segment.
 struct Store {
   Store(Loop& loop, const std::string& directory, Disk::EngineKind engine)
       : disk(std::move(Disk::open(loop, directory, Disk::Options{engine})).value()),

@@ -74,8 +74,8 @@ void keep_freed_memory() {
   (void)::mallopt(M_MMAP_THRESHOLD, kMappedBytesMin);
 }
 
-// The sweep's last allocations have grown the heap a little. Trimming is enabled while they are
-// freed, so that malloc shrinks the heap again.
+// Frees the blocks that the sweep has allocated. The last blocks made the heap grow, so malloc's
+// trimming is turned on temporarily to shrink the heap again.
 HeapSweep::~HeapSweep() {
   ::mallopt(M_TRIM_THRESHOLD, 0);
   blocks_.clear();
@@ -93,8 +93,8 @@ bool HeapSweep::step() {
     const auto begin = reinterpret_cast<uintptr_t>(
         blocks_.emplace_back(std::make_unique_for_overwrite<char[]>(block_bytes_)).get());
     const uintptr_t end = begin + block_bytes_;
-    // If malloc had to grow the heap, no free block of this size is left. Switch to the small block
-    // size, or end the sweep if that size is already in use.
+    // If malloc had to grow the heap, no free block of this size is left. After the large blocks,
+    // continue with small blocks. After the small blocks, the sweep is complete.
     if (end > heap_end) {
       return std::exchange(block_bytes_, kSmallBlockBytes) != kSmallBlockBytes;
     }

@@ -22,11 +22,11 @@ class SyncPace {
  public:
   // A batch up to this size counts as small: its sync time hardly depends on its size.
   static constexpr size_t kSmallBytesMax = 32 * 1024;
-  // A sync counts as fast up to this duration, which is about the time that handling a few hundred
-  // requests takes.
+  // The longest sync that counts as fast. In this time, the event loop could handle a few hundred
+  // requests.
   static constexpr Duration kFastMax = Duration::micros(400);
-  // A sync that takes this long counts as a stall of the disk, and resets the score. Ordinary
-  // queueing behind other syncs takes less.
+  // A sync that takes at least this long counts as a disk stall, and resets the disk's score (see
+  // kProofs) to zero. The value is above the normal delay of queueing behind other syncs.
   static constexpr Duration kStallMin = Duration::millis(2);
   // A sync may block the loop only if the disk's score is at least this. Each fast sync adds one
   // point, so this many fast syncs are needed after startup and after a stall.

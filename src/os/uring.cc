@@ -1,9 +1,15 @@
 // SPDX-License-Identifier: Apache-2.0
-// The io_uring engine. A batch that is a single synced write of whole blocks is submitted as one
-// direct write (Direct). For other batches only the sync goes through the ring: a buffered write
-// only copies memory for a few microseconds, so handing it to a kernel worker would gain nothing,
-// and a plain system call reports errors at once. A sync that is expected to be short bypasses the
-// ring too (SyncPace). docs/decisions/disk.md has the measurements.
+// The io_uring engine. It writes each file in batches, in one of two ways.
+//
+// If a batch is a single synced write of whole blocks, it goes through the ring as one direct
+// write, which bypasses the page cache (see Direct).
+//
+// Any other batch is written with plain system calls, and only its sync goes through the ring. A
+// buffered write just copies memory for a few microseconds, so a kernel worker would gain nothing.
+// A plain system call also reports errors at once.
+//
+// A sync that is expected to be short is a blocking system call (see SyncPace).
+// docs/decisions/disk.md has the measurements.
 #include <fcntl.h>
 #include <liburing.h>
 #include <sys/eventfd.h>
@@ -30,8 +36,8 @@ namespace asio = boost::asio;
 // are only a handful of such files.
 constexpr unsigned kRingEntries = 64;
 
-// Makes the file's running batch durable with a blocking system call instead of through io_uring.
-// Returns what the ring would: a negative errno on failure.
+// Makes the file's current batch of writes durable with a blocking system call, without io_uring.
+// As in an io_uring completion, the result is a negative errno on failure.
 int sync_here(const FileState& file) {
   if (!file.laid) {
     return ::fdatasync(file.descriptor) == 0 ? 0 : -errno;
@@ -169,8 +175,8 @@ void UringEngine::start(const std::shared_ptr<FileState>& file, bool alone) {
   ++counters_.syncs;
   file->sync_began = loop_.clock().now();
   file->small = SyncPace::small(bytes);
-  // Do not block the loop while frames wait to be sent: that would delay their receivers by the
-  // time of this sync.
+  // Do not block the event loop while network messages wait to be sent, because they would be
+  // delayed until the sync has finished.
   if (in_loop_ && alone && pace_.may_block(bytes) && !loop_.awaits(Loop::Phase::kSend)) {
     sync_in_loop(file);
   } else {

@@ -41,8 +41,8 @@ struct Hello {
   uint64_t process = 0;  // random for each start; tells two processes with one node number apart
   NodeId from;
   NodeId to;
-  // Normally empty. If the sender is already connected to another process with the receiver's node
-  // number, this holds the address of that process, and the connection is rejected.
+  // Normally empty. Set to reject the connection when two processes claim the same node number. It
+  // is the address of the process that the sender is already connected to as node `to`.
   std::string other = {};
   bool operator==(const Hello&) const = default;
 };
@@ -70,7 +70,8 @@ class FrameBuffer {
 
   FrameBuffer();
 
-  // Returns the buffer for the next read, which is never empty. Invalidates earlier frames.
+  // Returns free space (at least one byte) for the next read from the socket. Invalidates the
+  // frames that next() has returned.
   [[nodiscard]] std::span<char> space();
   void filled(size_t size);
   // waiting() returns the unread bytes, and consume() drops the first `size` of them. They are used

@@ -20,10 +20,10 @@ constexpr Duration kLateVotesCount = Duration::seconds(2);
 
 }  // namespace
 
-// The election timeout is random, so that two replicas rarely campaign at once. A replica whose
-// priority is below the group's highest waits longer, by one `spread` per point of difference, so
-// that the preferred replica usually campaigns first. At most four points count, because priority
-// is only a preference and must not delay a failover for long.
+// Starts the election timer. The timeout is random, so that two replicas rarely campaign at once.
+// To let the preferred replica campaign first, a replica waits one extra `spread` for each step
+// that its priority is below the group's highest. The extra wait is capped at four times `spread`,
+// so that priorities cannot delay a failover for long.
 void Node::Core::arm_election() {
   const Duration spread = timeout_max - timeout_min;
   const int64_t jitter = spread.nanos() > 0 ? prng.between(0, spread.nanos() - 1) : 0;
@@ -69,9 +69,9 @@ bool Node::Core::trusted() const { return (!suspect && !log.has_holes()) || MUTA
 // but the last entry must be readable. See docs/decisions/damaged-replicas.md.
 bool Node::Core::may_vote() const { return (!suspect && !log.end_lost()) || MUTANT(hole_votes); }
 
-// Returns true if this replica cannot vote now, or could not after a restart because it is still
-// marked on disk as possibly having lost entries (suspect). A membership change must not rely on
-// the vote of such a replica.
+// Returns true if this replica cannot vote now, or is still marked on disk as suspect (it may have
+// lost entries). That mark would keep it from voting after a restart. A membership change must not
+// rely on the vote of such a replica.
 bool Node::Core::doubted() const { return kept_suspect || !may_vote(); }
 
 bool Node::Core::heard_leader() const {
@@ -191,10 +191,11 @@ void Node::Core::on_pre_vote(const Message& message, const PreVoteRequest& quest
   send(std::move(answer));
 }
 
-// Called when `from` asks for a vote, which shows that it has lost contact with the leader. If the
-// group is quiet (idle, without heartbeats), this replica wakes up: a leader sends heartbeats
-// again, and a follower restarts its election timer. Resetting `contact` makes the follower reject
-// votes for one more timeout, so that a live leader has time to send a heartbeat.
+// Called when `from` asks for a vote, which shows that `from` has lost contact with the leader. If
+// the group is quiet (idle, without heartbeats), this replica wakes up: a leader sends heartbeats
+// again, and a follower restarts its election timer. The follower also acts as if it had just heard
+// from the leader. It thus rejects vote requests until a live leader has had time to send a
+// heartbeat.
 void Node::Core::note_doubt(NodeId from) {
   if (is_quiet() && is_member(configs.newest(), from)) {
     contact = now;

@@ -123,8 +123,8 @@ Status check_result(const Config& next) {
   return Status::success();
 }
 
-// The old voters keep voting until the joint configuration is left, including those that are being
-// demoted to learners.
+// Turns `next` into a joint configuration. All voters of `old` keep voting until the joint phase
+// ends, even those that are being demoted to learners.
 void make_joint(const Config& old, Config& next) {
   next.outgoing = old.voters;
   next.learners_next = intersection(next.learners, old.voters);
@@ -223,8 +223,8 @@ Result<Config> apply_change(const Config& config, const ConfigChange& change) {
   for (const Change& one : change.changes) {
     RETURN_IF_ERROR(apply_one(next, one));
   }
-  // If the voters differ by one node, every old majority overlaps every new one. Otherwise the
-  // group must pass through a configuration that needs both majorities.
+  // If at most one voter is added or removed, every old majority overlaps every new majority. A
+  // larger change needs a joint configuration, which requires both majorities.
   const bool joint = change.joint || difference(config.voters, next.voters) > 1;
   const Status status = check_result(next);
   if (!status.ok()) {
@@ -307,7 +307,9 @@ void Configs::reset(Index base, Config config) {
   all_.push_back(Step{base, {}, std::move(config), true});
 }
 
-// An invalid change has no effect: its element of all_ repeats the previous configuration.
+// Recomputes the configurations in all_ from position `first` on, by applying each change to the
+// configuration before it. An invalid change leaves the configuration as it was. Elements marked
+// `stated` already have their configuration, and are skipped.
 void Configs::replay(size_t first) {
   ASSERT(first > 0 && first <= all_.size());
   for (size_t i = first; i < all_.size(); ++i) {

@@ -2,11 +2,13 @@
 // Membership changes: computes the configuration that results from a change, and keeps the history
 // of the configurations in the log.
 //
-//   voters {1 2 3} --add 4--> {1 2 3 4}                            one voter: at once
-//   voters {1 2 3} --add 4, remove 1--> {2 3 4} & {1 2 3} --leave--> {2 3 4}     through joint
+// A change of one voter takes one step. A larger change goes through a joint configuration (&):
+//
+//   voters {1 2 3} --add 4--> {1 2 3 4}
+//   voters {1 2 3} --add 4, remove 1--> {2 3 4} & {1 2 3} --leave joint--> {2 3 4}
 //
 // A configuration takes effect as soon as its entry is appended, and is undone if the entry is
-// truncated. Configs therefore keeps one configuration per config entry in the log.
+// truncated. The class Configs therefore keeps one configuration per config entry in the log.
 #pragma once
 
 #include <optional>
@@ -58,7 +60,8 @@ class Configs {
   void add(const Entry& entry);
   // Undoes the entries after `last`. Returns true if the newest configuration changed.
   bool truncate(Index last);
-  // Drops the configurations that a snapshot through `base` supersedes.
+  // Called when the log is compacted up to index `base`. Drops the configurations that are older
+  // than the one in effect at `base`.
   void compact(Index base);
   // Adopts the configuration of a received snapshot whose last index is `base`. The configuration
   // entries after `base` are kept.

@@ -29,9 +29,9 @@
 
 namespace quorate::raft {
 
-// A read for which a follower has asked the leader for a read index. The response is matched by the
-// request's number and not by the caller's `context`. A retry reuses the context, and must not
-// receive the response to the first attempt.
+// A read for which a follower has asked the leader for a read index. `context` is the caller's id
+// for the read. Responses are matched by `number`, because a retry has the same `context` and must
+// not receive the response to the first attempt.
 struct AskedRead {
   uint64_t number = 0;
   uint64_t context = 0;
@@ -45,8 +45,8 @@ struct Follower {
   // True while the group is idle and the leader has stopped its heartbeats; see Node::quiet().
   bool quiet = false;
   bool open_quorum = false;  // true if the unsent ReadIndexRequest must not be served from a lease
-  // The number of the ReadIndexRequest that is queued but not yet sent, which further reads can
-  // share. Zero if there is none.
+  // The sequence number of the ReadIndexRequest that is queued but not yet sent, or zero if there
+  // is none. New reads share that request until it is sent.
   uint64_t open_question = 0;
   // The leader numbers its heartbeat broadcasts ("rounds"). This is the first such number that this
   // process has received from the leader, or zero.
@@ -318,8 +318,8 @@ struct Node::Core {
   bool suspect = false;
   bool diverged = false;
   bool retired = false;  // the log can no longer be applied, so the replica must not lead
-  // True while the disk still marks this replica as possibly lacking entries (suspect), so that it
-  // could not vote after a restart.
+  // True while the flag `suspect` (the replica may have lost entries) is still set on disk. If the
+  // replica restarted now, that flag would prevent it from voting.
   bool kept_suspect = false;
   uint8_t late_votes = 0;  // recent votes that came after the election had timed out
   Instant late_vote_at;    // arrival of the last late vote
@@ -334,9 +334,9 @@ struct Node::Core {
   std::variant<Follower, Candidate, Leader> role;
   Options options;
   Timing timing;
-  // The election timeouts of `options`, lengthened if the round trip between members is long. The
-  // time for which a follower rejects votes after hearing from a leader is not lengthened: it is
-  // always options.election_timeout_min.
+  // The range of the election timeout: the values from `options`, increased on a slow network. They
+  // do not affect how long a follower rejects vote requests after a leader's message. That period
+  // is always options.election_timeout_min.
   Duration timeout_min;
   Duration timeout_max;
   // The fields from here on are rarely used, so Node::prefetch() skips them.

@@ -155,9 +155,10 @@ void Node::Core::accept(Append& append) {
   end_suspicion();
 }
 
-// Rejects an append, with a hint at the last index at which the two logs may still agree. That is
-// the last entry whose term does not exceed `append.previous_term`, but normally no earlier than
-// the commit index. The leader can thus skip a whole term per rejection instead of one entry.
+// Rejects an append. The response has a hint, which lets the leader skip a whole term per
+// rejection: the last index at which this log may still match the leader's. The hint names the last
+// entry whose term is at most `append.previous_term`. It is below the commit index only if this
+// replica has lost entries.
 void Node::Core::refuse(NodeId from, const Append& append) {
   Index hint = std::min(append.previous.previous(), log.last());
   if (append.previous <= log.last()) {
@@ -240,8 +241,8 @@ void Node::Core::on_heartbeat(NodeId from, const Heartbeat& beat) {
 // 1. The durable log has reached the commit index of a leader that has committed an entry of its
 //    own term. The log then has every committed entry again.
 // 2. A quorum has confirmed that leader in a heartbeat round that began after this process started
-//    (`vouched`). A suspect may have forgotten a newer term, so without this check it could help a
-//    deposed leader, which was paused in the meantime, to form a quorum.
+//    (`vouched`). This proves that the leader has not been deposed. A suspect replica may have
+//    forgotten a newer term, and must not help a deposed leader to form a quorum.
 void Node::Core::end_suspicion() {
   const auto* follower = std::get_if<Follower>(&role);
   if (!suspect || follower == nullptr || log.has_holes()) {
@@ -308,13 +309,14 @@ void Node::Core::expire_reads() {
 
 // ---- repair ------------------------------------------------------------------------------------
 //
-// A replica that cannot read some of its entries gets them back from its peers. It knows their
-// index and term, and two entries with the same index and term are equal (log matching). So a copy
-// from any peer will do, even while there is no leader. Until the entries are back and durable, the
-// replica does not stand for election, acknowledges no entry after the first lost one, and votes
-// only for a candidate whose log is at least as up to date as its own. If a majority lost its
-// copies of an acknowledged entry, the group waits for the replica that still has it rather than
-// elect a leader without it.
+// A replica that cannot read some of its entries fetches them from its peers. Entries with the same
+// index and term are equal (log matching), so any peer's copy will do, even without a leader. Until
+// the entries are durable again, the replica
+// - does not stand for election,
+// - acknowledges no entry after the first lost entry, and
+// - votes only for a candidate whose log is at least as up to date as its own.
+// So even if a majority has lost an acknowledged entry, the group elects no leader that lacks the
+// entry. The group waits for a replica that still has a copy.
 
 void Node::Core::ask_for_repair() {
   if (log.holes().empty()) {
@@ -330,8 +332,8 @@ void Node::Core::ask_for_repair() {
   repair_at = now + timeout_min;
 }
 
-// Serves a peer that has lost entries. They are sent from memory if they are still cached.
-// Otherwise the next Ready requests a disk read, and on_log_read() sends them.
+// Sends a peer the log entries that it has lost. Cached entries are sent from memory. If the
+// entries are not cached, the next Ready requests a disk read, and on_log_read() sends them.
 void Node::Core::on_repair(NodeId from, const RepairRequest& question) {
   const Index first = question.first;
   Index last = std::min(question.last, log.persisted());
@@ -405,8 +407,8 @@ void Node::Core::retire() {
   }
 }
 
-// Builds the last message of a replica that is about to be replaced: a heartbeat response which
-// says that the log is empty and data was lost. It makes the leader send the log again. See
+// Builds the last message of a replica that is about to be replaced. The message is a heartbeat
+// response that reports an empty log and lost data, so that the leader sends its log again. See
 // Node::farewell().
 std::optional<Message> Node::Core::farewell() const {
   const NodeId leader = known_leader();

@@ -102,7 +102,7 @@ void Node::Core::begin_round() {
 // still needed in three cases:
 // - Periodically, because only heartbeat responses report a follower's state.
 // - While a follower reports that it cannot vote (`doubted`), because a membership change may be
-//   waiting for that to end.
+//   waiting until the follower can vote again.
 // - If a follower was silent for an interval. Its disk may be slow, and it responds to an append
 //   only after writing it.
 bool Node::Core::appends_make_round() const {
@@ -134,9 +134,9 @@ void Node::Core::heartbeat(Progress& peer, uint64_t round, bool quiet) {
   }
   Heartbeat beat;
   beat.commit = commit;
-  // Send commit_term only to followers that lag or are being probed. It is needed only by a
-  // follower whose committed entries conflict with this log, to detect that it has diverged (see
-  // doubt_leader()). Such a follower stops responding, so it is always in one of these two states.
+  // commit_term lets a follower detect that its committed entries conflict with the leader's log
+  // (see doubt_leader()). Such a follower stops responding, so the leader sees it as lagging or is
+  // probing it. Other followers do not need commit_term.
   if (peer.match < commit || peer.flow != Flow::kReplicate) {
     beat.commit_term = log.term_at(commit);
   }
@@ -226,8 +226,8 @@ void Node::Core::on_heartbeat_answer(Progress& peer, const HeartbeatAnswer& answ
   } else if (peer.flow == Flow::kSnapshot) {
     repeat_chunk(peer);
   } else if (peer.match == peer.heartbeat_match && peer.match < peer.next.previous()) {
-    // The follower has made no progress since the last heartbeat, so an append may be lost. The
-    // follower will reject this empty append in that case, which triggers a resend.
+    // The follower has made no progress since the last heartbeat, so an append may be lost. Send an
+    // empty append. If the follower lacks entries, it rejects this append, which triggers a resend.
     send_append(peer, {});
   }
   peer.heartbeat_match = peer.match;
@@ -249,14 +249,14 @@ bool Node::Core::may_go_quiet() const {
       !leader.transfer.target.none() || !leader.reads.empty()) {
     return false;
   }
-  // Require a response from a quorum since heartbeats last resumed. wake() treats all peers as just
-  // heard from. So without this check, an isolated leader could stop and resume its heartbeats for
-  // ever and never step down.
+  // Do not stop heartbeats again until a quorum has responded since they resumed. Resuming them
+  // (wake()) resets each peer's last-heard time. So without this check, an isolated leader could
+  // stop and resume its heartbeats for ever and never step down.
   if (leader.settled_round < leader.waking_round) {
     return false;
   }
-  // Disconnected nodes are ignored, since they may be down for long. on_link() wakes the group when
-  // they return.
+  // Do not wait for disconnected followers to catch up, since they may be down for a long time.
+  // on_link() resumes the heartbeats when a follower reconnects.
   const Duration recently = timeout_min * timeout_factor();
   return now - quorum_heard() < recently &&
          std::all_of(leader.peers.begin(), leader.peers.end(), [&](const Progress& peer) {
@@ -410,7 +410,7 @@ void Node::Core::count_commit() {
   Leader& leader = lead();
   commit_to(index);
   settle_entries(std::min(commit, log.persisted()));
-  // The next append carries the commit index. If none is sent soon, tell_commit() sends it.
+  // Followers learn the commit index from the next append, or from tell_commit() at `notify_at`.
   leader.notify_at = std::min(leader.notify_at, now + options.heartbeat_interval / 8);
   if (!leader.plain) {
     leave_joint_when_committed();
@@ -431,7 +431,8 @@ void Node::Core::settle_entries(Index last) {
 
 // ---- replication --------------------------------------------------------------------------------
 
-// Proposals, and the pipeline of appends to each follower.
+// Proposals, and the pipeline of appends to each follower. A flow control window limits the
+// unacknowledged appends per follower.
 //
 //   propose  -> log -> take_ready: each follower gets the new entries, within its window
 //   accepted -> advance match, free the window -> count_commit
@@ -505,8 +506,9 @@ void Node::Core::pump_all() {
   }
 }
 
-// Sends the follower as many entries as flow control allows. Entries that are no longer cached are
-// first requested from disk through a Ready. If they are compacted, a snapshot is sent instead.
+// Sends the follower as many entries as flow control allows. If the entries are no longer in
+// memory, the next Ready asks the caller to read them from disk. If they have been compacted, the
+// follower gets a snapshot.
 void Node::Core::pump(Progress& peer) {
   while (peer.may_append(options)) {
     if (peer.next <= log.base()) {
@@ -597,9 +599,10 @@ void Node::Core::on_acknowledgement(Progress& peer, Index index) {
 // ---- the fast path -----------------------------------------------------------------------------
 //
 // These functions handle a single command while the followers are up to date and the group is
-// otherwise idle. The resulting messages are then known in advance, so no Ready is built. Each
-// function either has the same effect as step() or propose() plus take_ready(), or changes nothing
-// and returns false. random_test.cc runs its scenarios with and without this fast path.
+// otherwise idle. The resulting messages are then known in advance, so no Ready is built. On
+// success, each function has the same effect as the normal path: step() or propose(), followed by
+// take_ready(). Otherwise it changes nothing and returns false. random_test.cc runs its scenarios
+// with and without this fast path.
 
 bool Node::Core::propose_single(SingleAppend& append, Receivers& followers, Duties& duties) {
   auto* const leader = std::get_if<Leader>(&role);
@@ -699,7 +702,7 @@ void Node::Core::on_link(NodeId node, bool up) {
   if (up && known != cut.end()) {
     *known = cut.back();
     cut.pop_back();
-    // Nodes outside the group are recorded too, because they may join it later.
+    // `cut` lists all disconnected nodes, even non-members, because they may join the group later.
   } else if (!up && known == cut.end()) {
     cut.push_back(node);
   }

@@ -13,9 +13,9 @@ namespace {
 
 // Estimated size of an entry without its payload.
 constexpr size_t kEntryOverheadBytes = 64;
-// The maximum number of disk writes in progress that are tracked separately. Beyond that, a new
-// write is tracked together with the previous one, whose entries then count as durable a little
-// later.
+// The maximum number of unfinished disk writes that points_ tracks. At this limit, a new write is
+// merged into the last record. The entries of both writes then count as durable only when the new
+// write completes.
 constexpr size_t kPointsMax = 1024;
 
 bool overlaps(const Hole& hole, Index first, Index last) {
@@ -86,8 +86,8 @@ Term Log::term_at(Index index) const {
   return runs_[i].term;
 }
 
-// This skips a whole term in each step. A leader and a follower use it to find where their logs
-// agree without trying each index.
+// Returns the last index, up to `upto`, whose term is at most `term`. A leader and a follower use
+// this to find where their logs agree, skipping whole terms instead of trying each index.
 Index Log::last_with_term_at_most(Index upto, Term term) const {
   Index end = std::min(upto, last_);
   for (size_t i = runs_.size(); i-- > 0;) {
@@ -291,8 +291,8 @@ void Log::on_persisted(uint64_t number) {
 
 Index Log::durable() const { return std::min(persisted_, whole()); }
 
-// A repaired entry counts as readable as soon as it has been handed out for writing, even if it is
-// not durable yet. In contrast, whole() counts it only after the sync.
+// A repaired entry (lost on disk, then resent by a peer) counts as readable once hand_over() has
+// passed it on to be written. In contrast, whole() counts the entry only when it is durable.
 Index Log::readable_after(Index applied) const {
   Index end = last_;
   for (const Hole& hole : holes_) {

@@ -13,8 +13,8 @@
 // truncated while it was in progress. For example, if entry 7 of term 2 is replaced by entry 7 of
 // term 3, completing the write of the old entry does not mark the new entry as durable.
 //
-// Holes are entries that were durable once and cannot be read any more. Their terms are known, so
-// an entry of another replica with the same index and term is the very same entry.
+// A hole is a range of "lost" entries: they were durable once, but can no longer be read from disk.
+// Their terms are still known, so a peer's entry with the same index and term can replace each one.
 //
 // Invariants: base <= persisted <= taken <= last; cached entries are contiguous and end at last;
 // terms never decrease along the log; holes lie in (base, last], sorted and disjoint.
@@ -34,7 +34,7 @@ namespace quorate::raft {
 
 // Makes the state that was recovered from disk consistent. There are two cases:
 // - If the entries after the snapshot have a smaller term than the snapshot, they are dropped.
-//   Terms never decrease along a log, so they are left over from a log that the snapshot replaced.
+//   Terms never decrease along a log, so such entries come from a log that the snapshot replaced.
 // - If there is a gap between the snapshot and the log, or the log ends before the saved commit
 //   index, entries were lost. `tail_suspect` is then set.
 [[nodiscard]] Restored mended(Restored restored);
@@ -89,20 +89,20 @@ class Log {
   [[nodiscard]] Index durable() const;
 
   // ---- holes --------------------------------------------------------------------------------
-  // True if an entry was lost on disk and has not yet been fetched and made durable again.
+  // True if the log has a hole: entries that became unreadable on disk. A hole counts as repaired
+  // once the entries have been fetched from a peer and are durable again.
   [[nodiscard]] bool has_holes() const { return !holes_.empty() || !filling_.empty(); }
   [[nodiscard]] const std::vector<Hole>& holes() const { return holes_; }
   // Returns how far the log can be read, starting after `applied`, before it reaches an entry that
   // was lost on disk (a hole).
   [[nodiscard]] Index readable_after(Index applied) const;
-  // True if the last entry of the log was lost on disk and is not yet durable again.
+  // True if the last entry of the log became unreadable on disk, and has not been repaired yet.
   [[nodiscard]] bool end_lost() const;
-  // Returns the index before the first lost entry that is not yet durable again, or last() if there
-  // is no such entry.
+  // Returns the index just before the first unrepaired hole, or last() if the log has no holes.
   [[nodiscard]] Index whole() const;
   void lose(Hole hole);
-  // Replaces a lost entry with the copy `entry`. Returns false if no entry with that index and term
-  // is lost.
+  // Repairs one entry of a hole with `entry`, a copy from a peer. Returns false if no hole contains
+  // an entry with that index and term.
   bool fill(const Entry& entry);
 
   void check_invariants() const;
@@ -131,9 +131,9 @@ class Log {
   Index persisted_;
   size_t head_ = 0;  // first live element of entries_, which is used as a queue
   size_t cached_bytes_ = 0;
-  // Each Point stands for a Ready whose write is in progress: once Ready `number` is durable, so is
-  // the log through `last`. There are usually few points, so they are stored inline, which saves a
-  // cache miss per group when a node loops over many groups.
+  // One Point for each Ready that is being written to disk. When the write of Ready `number`
+  // completes, the log is durable through index `last`. There are usually few points, so they are
+  // stored inline. That saves a cache miss per group when a node loops over many groups.
   Few<Point, 2> points_;
   // The terms of all entries from base_ on, run-length encoded.
   Few<TermRun, 2> runs_;

@@ -225,7 +225,7 @@ void fields(auto& io, Is<RepairRequest> auto& question) {
 }
 void fields(auto& io, Is<RepairAnswer> auto& answer) { io(kEntries, answer.entries); }
 
-// Collects the bits of the fields that are not zero.
+// Builds the field mask of a message, in which each nonzero field has its bit set.
 class FieldMask {
  public:
   template <class Value>
@@ -258,8 +258,8 @@ class FieldWriter {
       write(value);
     }
   }
-  // A boolean normally needs only its bit in the mask. But the decoder expects a varint for every
-  // set bit below kReject. So if the boolean uses such a bit, write the varint 1 as well.
+  // A boolean whose mask bit is kReject or higher is stored in the mask alone. For each lower bit
+  // that is set, the decoder expects a varint, so a boolean with such a bit also writes a 1.
   void operator()(Field field, bool value) {
     if (value && field < kReject) {
       out_.u8(1);

@@ -238,8 +238,8 @@ struct Acknowledgement {
 [[nodiscard]] Message to_message(const SingleAppend& append);
 [[nodiscard]] Message to_message(const Acknowledgement& answer);
 
-// A fixed-size buffer for an encoded message up to its payload. The payload comes last on the wire,
-// so the caller can append it separately.
+// A fixed-size buffer for an encoded message without its payload. The payload comes last on the
+// wire, so the caller can append it separately.
 using ShortMessage = ShortWriter<96>;
 void encode_head(const SingleAppend& append, ShortMessage& out);
 void encode(const Acknowledgement& answer, ShortMessage& out);

@@ -111,9 +111,9 @@ Node::Core::Core(const Options& options_in, Restored restored, Instant start)
       stamp = std::max(stamp, entry.at);
     }
   }
-  // Before the restart, this replica may have confirmed a leader whose lease is still valid, so it
-  // normally rejects votes for one election timeout. A replica without a saved term, or a newly
-  // created one, has confirmed nobody. Backdating `contact` lets it vote at once.
+  // After a restart, a replica refuses to vote for one election timeout, because a leader may still
+  // hold a lease that this replica confirmed. A new replica, or one without a saved term, has
+  // confirmed no lease. Backdate its last contact with a leader, so that it can vote at once.
   if (term.none() || restored.newborn || MUTANT(restart_forgets_loyalty)) {
     contact = start - options.election_timeout_max;
   }
@@ -128,9 +128,10 @@ Node::Core::Core(const Options& options_in, Restored restored, Instant start)
   }
 }
 
-// Scales the election timeouts and the limit on unacknowledged bytes with the round-trip time. A
-// lost packet delays the following ones by two round trips, and an election takes two more. The
-// random part of the timeout grows too, so that two replicas still rarely campaign at once.
+// Adapts the election timeouts and the limit on unacknowledged bytes to the round-trip time. Slow
+// links need longer timeouts: a lost packet stalls a connection for two round trips, and an
+// election takes two round trips as well. The random part of the timeout also grows, so that split
+// votes stay rare.
 void Node::Core::set_timing(const Timing& told) {
   constexpr Duration kWindowLasts = Duration::millis(20);
   timing = told;
@@ -196,9 +197,9 @@ bool Node::Core::settle_term(const Message& message) {
   return answer == nullptr;
 }
 
-// Responds to a message of an older term, so that the sender learns the current term. A deposed
-// leader then steps down. This also lets this replica rejoin if its term ran ahead during a
-// partition. Without the response, it would silently reject the leader's messages for ever.
+// Responds to a message of an older term, so that the sender learns this replica's term. If the
+// sender is a leader, it then steps down. Without the response, a replica whose term ran ahead
+// during a partition would ignore the leader's messages forever, and never rejoin the group.
 void Node::Core::answer_stale(const Message& message) {
   const NodeId to = message.from;
   std::visit(Overloaded{
@@ -314,11 +315,11 @@ Instant Node::Core::deadline() const {
   return is_quiet() ? next : std::min(next, election_deadline);
 }
 
-// Returns a backdated value for Leader::busy_at, so that an idle group stops its heartbeats after
-// only two intervals instead of after Options::quiet_after. It is used after an election and when
-// an idle group is woken, for example by a reconnect. Two intervals are enough to check that all
-// replicas are up to date. Thousands of groups may wake up together then, and their heartbeats
-// would delay one another if they went on for longer.
+// Returns a value for Leader::busy_at that makes an idle group stop its heartbeats after two
+// heartbeat intervals, instead of after Options::quiet_after. Two intervals are enough to check
+// that all replicas are up to date. The value is used after an election and when an idle group is
+// woken, for example by a reconnect. Such events can wake thousands of groups at once, whose
+// heartbeats would delay one another.
 Instant Node::Core::briefly_busy_at() const {
   return now - std::max(options.quiet_after - options.heartbeat_interval * 2, Duration());
 }
@@ -650,7 +651,8 @@ std::vector<PeerView> Node::peers() const {
 
 // ---- outputs ------------------------------------------------------------------------------------
 
-// Output is collected in the outbox while the replica is stepped, and handed over as a Ready.
+// While the replica processes its inputs, it collects messages and other output in the outbox.
+// take_ready() passes that output to the caller as a Ready.
 
 Ready& Node::Core::out() {
   if (outbox == nullptr) {
@@ -733,7 +735,8 @@ void Node::Core::take_ready(Ready& ready) {
   take_duties(ready);
 }
 
-// Fills in the part of a Ready that the fast path needs too.
+// Tells the caller how far it may apply the log, and what to pass to on_persisted(). Used both by
+// take_ready() and by the fast path for single entries.
 void Node::Core::take_duties(Duties& duties) {
   commit_told = std::max(commit_told, appliable());
   duties.commit = commit_told;
@@ -741,8 +744,8 @@ void Node::Core::take_duties(Duties& duties) {
   evict();
 }
 
-// The fast path's version of take_ready(). Only the newest entry must be written to the log, and
-// the caller already has a copy of it.
+// Replaces take_ready() on the fast path for single entries. It copies no entries, because only the
+// newest entry remains to be written, and the caller already has that entry.
 void Node::Core::take_newest(Duties& duties) {
   ++ready_number;
   log.take_newest(ready_number);
@@ -793,9 +796,9 @@ Index Node::Core::appliable() const {
   return std::min(commit, log.readable_after(commit_told));
 }
 
-// Puts the hard state and the next entries to write into `ready`. Repaired entries get a Ready of
-// their own, so other entries may have to wait for a later Ready. In that case the `after_persist`
-// messages wait too, because they may acknowledge entries that this Ready does not write.
+// Puts the hard state and the next entries to write into `ready`. Some entries may be left for a
+// later Ready, because repaired entries are written separately from all others. The `after_persist`
+// messages are then held back too, because they may acknowledge the entries that were left.
 void Node::Core::take_durable(Ready& ready) {
   log.hand_over(ready_number, ready.entries);
   if (state_dirty || !ready.entries.empty()) {
@@ -852,9 +855,9 @@ void Node::Core::on_persisted(const PersistPoint& point) {
 
 // ---- membership ---------------------------------------------------------------------------------
 
-// Membership changes and leadership transfer. The leader makes one change at a time, which takes
-// effect when it is appended. It leaves a joint configuration by itself, and steps down if it is no
-// longer a voter.
+// Membership changes and leadership transfer. The leader makes one membership change at a time. A
+// change takes effect when its entry is appended. The leader moves from a joint configuration to
+// the final one automatically, and steps down if it is no longer a voter.
 
 // A change is refused until the previous one is committed, because two concurrent changes could
 // produce two disjoint majorities. It is also refused until the leader has committed an entry of
@@ -1000,13 +1003,13 @@ void Node::Core::send_timeout_now(NodeId target) {
 //     |   ... one chunk on its way at a time ...    last ---->|   the machine is replaced
 //     |<------------------------- done -----|<- installed ----|
 //
-// The follower requests an offset, so a transfer resumes where it was, after a lost message or a
-// restart of either side. From the last chunk until the snapshot is installed, the log does not
-// change and nothing is applied: an append cannot race the snapshot.
+// The follower says which offset it needs next, so a transfer can resume after a lost message or a
+// restart of either side. Between receiving the last chunk and installing the snapshot, the
+// follower neither changes its log nor applies entries. So an append cannot race the installation.
 //
-// Each chunk costs a round trip, so the chunk size doubles while a chunk takes less than two round
-// trips. It is halved when bandwidth is the limit, because the appends of other groups wait behind
-// a chunk.
+// The chunk size adapts to the link. If a chunk takes less than two round trips, latency is the
+// bottleneck, and the size is doubled. If bandwidth is the bottleneck, the size is halved, because
+// a large chunk delays the appends of other groups.
 
 // ---- leader ------------------------------------------------------------------------------------
 
@@ -1066,8 +1069,8 @@ void Node::Core::on_snapshot_read(NodeId node, SnapshotPiece piece) {
   send_piece(*peer, std::move(piece));
 }
 
-// The leader probes the follower again after its next heartbeat response, and so retries the
-// snapshot if it is still needed.
+// Aborts the snapshot transfer to a follower. After the follower's next heartbeat response, the
+// leader probes it again, and starts a new transfer if it still needs a snapshot.
 void Node::Core::on_snapshot_read_failed(NodeId node) {
   Progress* peer = std::holds_alternative<Leader>(role) ? find_peer(node) : nullptr;
   if (peer != nullptr && peer->flow == Flow::kSnapshot) {
@@ -1125,9 +1128,9 @@ void Node::Core::on_snapshot(NodeId from, SnapshotPiece& piece) {
     return answer_snapshot(meta, 0, true);
   }
   if (meta.index <= commit_told && !hole_ahead(meta.index)) {
-    // Decline the snapshot, because the state machine has already passed its index, or soon will.
-    // The log has lost some older entries, but this replica can replace them with a snapshot of its
-    // own.
+    // This replica's log lacks some entries that the snapshot covers, but its state machine has
+    // already applied them, or soon will. Decline the leader's snapshot: the replica can take a
+    // snapshot of its own to replace those entries.
     return on_snapshot_failed(meta);
   }
   if (receiving == nullptr || receiving->snapshot != meta) {

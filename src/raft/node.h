@@ -53,8 +53,9 @@ class Node {
   // ---- inputs -------------------------------------------------------------------------------
   void step(Message&& message, Instant now);
   void tick(Instant now);
-  // These fail with kNotLeader unless this replica leads. A proposal fails with kResourceExhausted
-  // while too many bytes are uncommitted or a leadership transfer is in progress.
+  // The next three functions fail with kNotLeader unless this replica leads. A proposal fails with
+  // kResourceExhausted while too many bytes are uncommitted or a leadership transfer is in
+  // progress.
   [[nodiscard]] Result<Index> propose(EntryKind kind, Stamp at, Buffer payload, Instant now);
   [[nodiscard]] Result<Index> propose_config(const ConfigChange& change, Stamp at, Instant now);
   [[nodiscard]] Status transfer_leadership(NodeId target, Instant now);
@@ -98,10 +99,10 @@ class Node {
   void on_snapshot_failed(const SnapshotMeta& meta, Instant now);
   // Reports that the link to a peer broke or came back. Messages in flight are considered lost.
   void on_link(NodeId peer, bool up, Instant now);
-  // Reports a hole: entries that were durable and have turned out to be unreadable while running.
-  // (Holes found at startup are passed in Restored.) A leader steps down, and the replica asks its
-  // peers for the entries. If the entries are already applied, the caller can instead remove the
-  // hole by taking a snapshot, which needs no peer.
+  // Reports a hole: durable entries that were found to be unreadable at run time. (Holes found at
+  // startup are passed in Restored.) The replica steps down if it leads, and asks its peers for the
+  // entries. If the entries are already applied, the caller can remove the hole without any peer,
+  // by taking a snapshot.
   void on_hole(const Hole& hole, Instant now);
   // Reports that the caller can no longer apply the log to its state machine. The replica still
   // votes and stores entries, but a leader steps down, and the replica does not stand for election
@@ -109,16 +110,17 @@ class Node {
   void retire(Instant now);
   // Undoes retire().
   void reinstate();
-  // Reports that the on-disk mark which says that this replica may have lost entries has been
-  // cleared. The replica can now vote even after a restart. REQUIRES: !suspect().
+  // A replica that may have lost entries is marked as suspect on disk. Call this after clearing
+  // that mark. The replica can then vote even after a restart. REQUIRES: !suspect().
   void on_trusted();
   // Reports that a durable local snapshot covers the log through `meta.index`, so that these
   // entries may be dropped.
   void on_compacted(const SnapshotMeta& meta);
 
   // ---- the fast path, without a Ready -----------------------------------------------------------
-  // These handle a single command while the followers are up to date and the group is otherwise
-  // idle. Each has the same effect as the functions above, or changes nothing and returns false.
+  // The functions in this section handle a single command while the followers are up to date and
+  // the group has no other work. Each is a shortcut for the general functions that its comment
+  // names. If the shortcut does not apply, the function changes nothing and returns false.
   //
   // Replaces propose() and take_ready(). The caller sets `append.at` and `append.payload`, and this
   // function sets the other fields. The caller must then send `append` to each of `followers` at
@@ -135,8 +137,8 @@ class Node {
   [[nodiscard]] bool take_commit(Index& commit);
 
   // ---- views ------------------------------------------------------------------------------------
-  // Returns a counter that grows with every input and every Ready taken. Equal values mean that the
-  // replica has not changed in between.
+  // Returns a counter that increases with every input and every call of take_ready(). If two calls
+  // return the same value, the replica has not changed between them.
   [[nodiscard]] uint64_t changes() const;
   [[nodiscard]] Duration round_trip() const;  // the value last passed to set_timing()
   [[nodiscard]] Role role() const;
@@ -153,35 +155,36 @@ class Node {
   [[nodiscard]] const Entry* entry_at(Index index) const;
   [[nodiscard]] const Config& config() const;  // the newest configuration in the log
   [[nodiscard]] Index config_index() const;
-  // The configuration in effect at `index`, which must not be compacted. A snapshot at `index`
-  // carries it.
+  // Returns the configuration in effect at `index`, as needed for a snapshot at that index.
+  // REQUIRES: the log has not been compacted beyond `index`.
   [[nodiscard]] const Config& config_at(Index index) const;
   [[nodiscard]] std::vector<PeerView> peers() const;
   [[nodiscard]] bool has_holes() const;
-  // Returns the index of the first lost entry that is not yet durable again, or zero.
+  // Returns the index of the first unreadable entry (hole) that has not yet been repaired on disk,
+  // or zero if there is none.
   [[nodiscard]] Index first_hole() const;
   // Returns true if the end of the log may lack entries that this replica once acknowledged
   // (Restored::tail_suspect). A suspect replica does not vote, campaign or count towards a quorum
   // until a leader has brought it up to date.
   [[nodiscard]] bool suspect() const;
-  // True if the leader's log lacks an entry that is committed here. This only happens if a disk was
-  // restored from an old copy, and it cannot be repaired: the caller must replace the replica by an
-  // empty one. Until then this replica ignores the leader's messages.
+  // True if the leader's log lacks an entry that this replica has committed. This only happens if a
+  // disk was restored from an old copy. The replica cannot be repaired, so the caller must replace
+  // it with an empty one. Until then the replica ignores the leader's messages.
   [[nodiscard]] bool diverged() const;
   // Returns a message that tells the leader that this replica's log is gone, or nothing if no
   // leader is known. The caller must send it before replacing this replica with an empty one.
   // Otherwise the new replica might never get the log: it knows no peers, and the leader of an idle
   // group sends no heartbeats.
   [[nodiscard]] std::optional<Message> farewell() const;
-  // True if the replica cannot vote now, or could not after a restart. A membership change must not
-  // rely on such a replica.
+  // True if the replica cannot vote now, or would be unable to vote after a restart. A membership
+  // change must not rely on the vote of such a replica.
   [[nodiscard]] bool doubted() const;
   // Bytes of entries held in memory.
   [[nodiscard]] size_t cached_bytes() const;
   // Prefetches the replica's state into the processor's cache, because it will be stepped soon.
   void prefetch() const;
   [[nodiscard]] std::string describe() const;
-  // Aborts with the state printed if an invariant does not hold.
+  // Prints the state and aborts if an invariant is violated.
   void check_invariants() const;
 
  private:

@@ -48,8 +48,8 @@ bool Progress::acknowledge(Index index) {
 }
 
 bool Progress::refuse(Index previous, Index hint) {
-  // The follower rejects a position that it has already acknowledged, so it has lost entries. The
-  // response might instead be an old one that was delayed, but then resending costs little.
+  // If the follower rejects an index that it has already acknowledged, assume that it has lost
+  // entries. If the rejection was merely delayed, this only causes a cheap, unnecessary resend.
   if (previous <= match || hint < match) {
     lose_after(std::min(hint, previous.none() ? previous : previous.previous()));
     return true;

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Progress: the leader's view of one follower, and the reads that wait for the followers.
+// Progress: the leader's replication state for one follower. This file also has the queue of reads
+// that wait for a quorum to confirm the leader (ReadIndex).
 //
 //            answer                    refused, link down
 //   probe ----------> replicate  --------------------------> probe
@@ -11,7 +12,8 @@
 //   replicate  a pipeline: `next` runs ahead of what is acknowledged, within a window
 //   snapshot   one chunk at a time; no appends
 //
-// Invariants: match < next; the window is empty outside replicate.
+// Invariants: match < next. The window of unacknowledged appends (Inflight) is empty unless the
+// state is `replicate`.
 #pragma once
 
 #include <cstdint>
@@ -50,7 +52,8 @@ class Inflight {
 struct Progress {
   NodeId node;
   bool doubted = true;  // true if the follower may be unable to vote; see Node::doubted()
-  // True if the follower last reported that it may have lost entries. It then counts in no quorum.
+  // True if the follower's latest report says that it may have lost entries. Such a follower does
+  // not count towards any quorum.
   bool suspect = false;
   Flow flow = Flow::kProbe;
   bool waiting = false;  // a probe or chunk is in flight, or the chunk is being read
@@ -74,8 +77,8 @@ struct Progress {
 
   // Records that the follower has all entries through `index`. Returns true if `match` advanced.
   bool acknowledge(Index index);
-  // Records that the follower refused an append after `previous`. `hint` is the last index where
-  // the logs may match. Returns false if the refusal is stale.
+  // Records that the follower rejected an append whose prevLogIndex was `previous`. `hint` is the
+  // last index where the logs may match. Returns false if the rejection is stale.
   bool refuse(Index previous, Index hint);
   // Records that the follower has lost acknowledged entries after `index`.
   void lose_after(Index index);
@@ -93,13 +96,13 @@ struct Progress {
 // has answered heartbeats that were sent after its arrival. If another leader had been elected
 // before the read arrived, no quorum would have accepted these heartbeats.
 //
-// A round is one broadcast of heartbeats. Its number is its start time in nanoseconds, incremented
-// if two rounds start at the same instant. A response echoes the number, and so tells the leader
-// when it sent the round, which is when the lease starts. `ahead_` is the largest such increment so
-// far; sent_at() subtracts it, so that the lease never starts too late.
+// A round is one broadcast of heartbeats. Its number is its start time in nanoseconds. Responses
+// echo the number, so the leader can count its lease from the start of the round. If two rounds
+// start at the same instant, the second number is increased to keep it unique. `ahead_` is the
+// largest such increase so far; sent_at() subtracts it, so that a lease never starts too late.
 //
-// A retry with the same context is a new read with a new index. The earlier read is dropped, so
-// that the retry cannot return stale data.
+// The caller identifies each read by a number, its `context`. A retry with the same number replaces
+// the earlier read and records the current commit index, so that it cannot return stale data.
 
 class Rounds {
  public:

@@ -33,8 +33,8 @@ namespace quorate::raft {
     const auto [less, greater] = std::minmax(values[0], values[1]);
     return std::clamp(values[2], less, greater);
   }
-  // In descending order, the element at index n/2 and all before it are at least as large as that
-  // element. These are n/2 + 1 values, which is a majority.
+  // Select the value at index n/2 in descending order. At least n/2 + 1 values, a majority, are
+  // greater than or equal to it.
   const size_t middle = values.size() / 2;
   std::nth_element(values.begin(), values.begin() + static_cast<std::ptrdiff_t>(middle),
                    values.end(), std::greater<>());

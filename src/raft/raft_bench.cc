@@ -41,7 +41,8 @@ class Trio {
 
   [[nodiscard]] Node& leader() { return *nodes_[0]; }
 
-  // Processes Readys and delivers messages until no replica has anything left to do.
+  // Handles each replica's Raft output (Ready) and delivers messages until no replica has anything
+  // left to do.
   void run_until_idle() {
     for (bool busy = true; busy;) {
       busy = false;

@@ -47,9 +47,9 @@ struct SnapshotRead {
   size_t bytes_max = 0;
 };
 
-// A request to store a received piece of a snapshot and then call on_snapshot_written(). After the
-// `last` piece, the caller must instead verify the snapshot, make it durable, restore the state
-// machine and call on_snapshot_installed().
+// A request to store a received piece of a snapshot. For every piece but the last, the caller then
+// calls on_snapshot_written(). For the last piece, the caller verifies the snapshot, makes it
+// durable, restores the state machine, and calls on_snapshot_installed().
 using SnapshotWrite = SnapshotPiece;
 
 struct PersistPoint {
@@ -61,8 +61,8 @@ struct PersistPoint {
 // The nodes that an append is sent to.
 using Receivers = Few<NodeId, limits::kReplicasMax>;
 
-// The part of a Ready that the fast path (Node::propose_single() etc.) returns too: the hard state
-// to save, the value to pass to on_persisted(), and how far to apply.
+// The hard state to save, the value to pass to on_persisted(), and how far to apply. Ready shares
+// these fields with the results of fast-path functions such as Node::propose_single().
 struct Duties {
   std::optional<HardState> hard_state;
   PersistPoint persist_through;

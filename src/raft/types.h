@@ -37,9 +37,9 @@ struct Entry {
 // of one event loop iteration into a single entry.
 using Entries = Few<Entry, 1>;
 
-// Raft's persistent state, which must be durable before any message that depends on it is sent.
-// `commit` is only a hint that speeds up recovery and bounds which entries may need repair, so
-// losing it is safe.
+// Raft's persistent state, which must be durable before any message that depends on it is sent. The
+// exception is `commit`, which is safe to lose. It only speeds up recovery, and narrows down which
+// entries may need repair.
 struct HardState {
   Term term;
   NodeId vote;
@@ -73,8 +73,8 @@ struct Change {
 };
 
 // A membership change. If several voters change, or `joint` is set, the group enters a joint
-// configuration. Once that is committed, the leader ends it automatically by proposing an empty
-// change.
+// configuration. Once the joint configuration is committed, the leader automatically proposes an
+// empty change to leave it.
 struct ConfigChange {
   std::vector<Change> changes;
   bool joint = false;
@@ -88,7 +88,7 @@ struct SnapshotMeta {
   bool operator==(const SnapshotMeta&) const = default;
 };
 
-// The bytes of a snapshot from `offset` on. `last` is true if they are the end of it.
+// A chunk of a snapshot that starts at byte `offset`. `last` is true for the final chunk.
 struct SnapshotPiece {
   SnapshotMeta snapshot;
   uint64_t offset = 0;
@@ -120,9 +120,10 @@ struct Options {
   Duration election_timeout_min = Duration::millis(150);
   Duration election_timeout_max = Duration::millis(300);
   Duration heartbeat_interval = Duration::millis(50);
-  // How long a leader may serve reads locally after a quorum has answered its heartbeat. This is
-  // safe because each follower rejects votes for its own election_timeout_min after a heartbeat. So
-  // no node's election_timeout_min may be shorter than the lease of any other node.
+  // How long a leader may serve reads locally after a quorum has answered its heartbeat. No other
+  // leader can be elected meanwhile, because a follower rejects vote requests for
+  // election_timeout_min after each heartbeat. So the lease must not exceed the
+  // election_timeout_min of any node.
   Duration lease = Duration::millis(150);
   // The lease is shortened by this many thousandths, to allow for clock drift between nodes.
   int lease_margin_per_mille = 100;
@@ -147,12 +148,12 @@ struct Options {
 
 // Timing information about the other members, passed to Node::set_timing().
 struct Timing {
-  // The round trip time to the farthest member. The election timeouts and the limit on
-  // unacknowledged bytes grow with it. The lease, and the time for which a follower rejects votes,
-  // do not.
+  // The round trip time to the farthest member. A longer round trip increases the election timeouts
+  // and the limit on unacknowledged bytes. It does not affect the leader's lease, or how long a
+  // follower rejects vote requests after a heartbeat.
   Duration round_trip;
-  // The smallest election_timeout_min of any voter, which is how long that voter rejects votes
-  // after hearing from the leader. The lease is capped at this value.
+  // The smallest election_timeout_min of all voters, which caps the leader's lease. After hearing
+  // from the leader, a voter rejects vote requests only for its own election_timeout_min.
   Duration loyalty = Duration::nanos(INT64_MAX);
 };
 
@@ -165,12 +166,13 @@ struct Restored {
   std::vector<TermRun> terms;         // the terms of the entries from snapshot.index on
   std::vector<struct Entry> configs;  // the config entries after the snapshot, in order
   std::vector<Hole> holes;
-  // True if entries that were once durable may be missing at the end of the log. For example, a
-  // damaged record in the shared WAL may have belonged to this group. The replica must not vote or
-  // lead until a leader has brought it up to date.
+  // True if entries that were once durable may be missing at the end of the log. This happens, for
+  // example, if the WAL that all groups share has a damaged record whose group is unknown. The
+  // replica must not vote or lead until a leader has brought it up to date.
   bool tail_suspect = false;
-  // True if this replica has just been created with its initial configuration. It cannot have
-  // confirmed any leader's lease, so it may vote at once instead of waiting for one timeout.
+  // True if this replica has just been created with its initial configuration. A new replica may
+  // vote at once. A restarted replica must first wait for one election timeout, because a leader's
+  // lease may still depend on it.
   bool newborn = false;
   // The highest election priority among the other voters, if it is known. It is used until the
   // first heartbeat reports the actual value.

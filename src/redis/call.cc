@@ -44,12 +44,11 @@ constexpr std::string_view kForeignChannel =
     "ERR this keyspace has several partitions, and a script can only publish to the channels of "
     "its own; give the channel the hash tag of its keys";
 
-// Detects errors that come from a limit of Quorate that Redis does not have. It returns such an
-// error as a Status, and ok for all others. Such an error rolls back the whole script or
-// transaction (see Session::limit). So if a command rejects input that Redis accepts, it must use
-// one of the errors listed here.
+// Returns `error` as a Status if it is a limit error, and ok otherwise. A limit error comes from a
+// limit of Quorate that Redis does not have, and rolls back the whole script or transaction (see
+// Session::limit). A command that rejects input which Redis accepts must use an error listed here.
 //
-// EXISTS is only such an error if a unique index was violated. Otherwise it means that the client's
+// The error EXISTS is a limit error only if a unique index was violated, and not if the client's
 // own condition, such as NX, has failed.
 Status limit_in(std::string_view error) {
   const Status status = parse_error(error);
@@ -91,9 +90,9 @@ void perform(Session& session, const Command& command, Arguments arguments, Repl
   command.function(call);
   Call::require_ok(session.limit);
   Call::require(!reply.is_full(), kReplyTooLarge);
-  // During speculative execution, record the command for the log if it has changed something. A
-  // command with kSpeculative, such as EVAL, is not recorded itself: the commands that it has
-  // called have been recorded already.
+  // During speculative execution, each command that changes data is recorded for the log entry. A
+  // command with kSpeculative, such as EVAL, is left out, because its nested commands have been
+  // recorded already.
   if (session.effects != nullptr && !is_speculative && session.view.revision() != revision) {
     add_effect(session, arguments);
   }
@@ -336,9 +335,9 @@ uint64_t Call::random() {
 void Call::pause() {
   require(!reply.is_full(), kReplyTooLarge);
   if (session.steps > session.steps_max) {
-    // A write that exceeds its budget fails with TOOLARGE. A read has a much smaller budget,
-    // because it cannot yield to the event loop. So a read ends with kTooLong instead, and is then
-    // retried on the write path, where it can yield.
+    // The command has exceeded its work budget. A write fails with TOOLARGE. A read does not fail:
+    // the outcome kTooLong makes it run again on the write path. That path has a much larger
+    // budget, because a command there can yield to the event loop.
     require(session.store == nullptr, kTooManySteps);
     end_like(Outcome::kTooLong);
   }

@@ -155,9 +155,9 @@ struct Session {
 enum class Outcome : uint8_t {
   kDone,     // the command succeeded or replied with an error
   kStopped,  // stopped by its Yielder: nothing changed, and the reply is an error
-             // kWrites and kTooLong only occur if a command was attempted as a read (Session::store
-             // is null). No reply was written, and the caller must run the command again with a
-             // store.
+
+  // kWrites and kTooLong only occur if a command was attempted as a read (Session::store is null).
+  // No reply was written, and the caller must run the command again as a write.
   kWrites,   // it needs to change the state
   kTooLong,  // it needs more than Session::steps_max, or an interpreter
 };
@@ -225,7 +225,8 @@ class Call {
   }
   static void require_ok(const Status& status);
   static void require_string_size(uint64_t bytes);
-  // Aborts this command with the outcome of a nested command (see run()) that did not return kDone.
+  // Aborts this command with `outcome`. Call it when run() returns an outcome other than kDone for
+  // a nested command.
   [[noreturn]] static void end_like(Outcome outcome);
 
   // ---- time, randomness and work ----------------------------------------------------------------
@@ -260,9 +261,9 @@ class Call {
   // Returns the address of a key in the selected database. The functions below take either a key
   // name in that database, or an Address, which can refer to any database.
   [[nodiscard]] Address address(std::string_view key) const { return {session.db, key}; }
-  // These functions look up a key. They may omit the value of a string, unless `with_value` is true
-  // or the function expects a specific type. The two functions that expect a type fail with
-  // WRONGTYPE if the key has a different one.
+  // These functions look up a key. find(key, type) and find_string() include the value of a string,
+  // and fail with WRONGTYPE if the key has another type. The other two functions may omit the
+  // value, unless `with_value` is true.
   [[nodiscard]] Key find(std::string_view key) { return find(address(key)); }
   [[nodiscard]] Key find(Address at, bool with_value = false);
   [[nodiscard]] Key find(std::string_view key, Type type);

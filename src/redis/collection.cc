@@ -12,8 +12,8 @@
 namespace quorate::redis {
 namespace {
 
-// The maximum size of the name under which an element is stored (its row name). The name is a
-// member preceded by a tag and by a hash or score, for which 64 bytes are reserved.
+// The maximum size of a row name, under which one element of a collection is stored. A row name is
+// the member with a prefix. 64 bytes are reserved for the prefix: a tag, and a hash or score.
 constexpr size_t kRowNameBytesMax = limits::kRedisMemberBytesMax + 64;
 // The approximate memory of a row in addition to its name and value.
 constexpr uint64_t kRowOverheadBytes = 16;
@@ -30,7 +30,8 @@ std::string behind(std::string prefix) {
 // Returns the cost of a search in the table, in steps of the command's Budget. Long keys cost more,
 // because each level of the table's index may compare the whole key.
 uint64_t steps_to_seek(size_t key_bytes) { return kSeekSteps + key_bytes / 64; }
-// Repositioning a cursor is cheaper, because its search path is still in the CPU cache.
+// Returns the cost of repositioning a cursor. This is cheaper than a new search, because the
+// cursor's search path is still in the CPU cache.
 uint64_t steps_to_seek_again(size_t key_bytes) { return 2 + key_bytes / 64; }
 
 }  // namespace
@@ -103,7 +104,8 @@ Collection::Collection(Call& call, Address at, Type type, Open open)
     count = head.count;
     bytes_ = head.bytes;
     fields = head.fields;
-    // Count the copied `fields` against the budget: a command such as SUNION may open many keys.
+    // Charge the copy of `fields` to the command's memory budget. Such copies add up, because a
+    // command such as SUNION may open many keys.
     allocate(fields.size());
     call.maybe_yield(fields.size() / 256);
     expires = key.expires;

@@ -132,10 +132,9 @@ class Collection {
   // The size of the key's value (the head) plus all rows of the collection, as quotas count it.
   [[nodiscard]] uint64_t bytes() const { return bytes_ + fields.size(); }
   [[nodiscard]] Rows rows(std::string_view tag) { return {call_, *this, tag}; }
-  // Writes the collection's header (its head) under its key. Call it after changing rows or the
-  // public fields below. Do not call it if nothing has changed, because watchers would see a change
-  // of the key. If `count` is 0, it removes the key instead and returns false, except for a stream,
-  // which may be empty.
+  // Writes the collection's header (the head) under its key. Call save() after changing rows or the
+  // public fields below, but not if nothing has changed, because watchers would be notified. If
+  // `count` is 0, save() deletes the key and returns false. An empty stream is not deleted.
   bool save();
 
   uint64_t count = 0;  // the number of elements, maintained by the subclass
@@ -158,8 +157,8 @@ class Collection {
 
  private:
   friend class Rows;
-  // save() calls this before it writes the head. A subclass that keeps its state in members of its
-  // own overrides it to encode them into `fields`.
+  // save() calls this hook before writing the head. A subclass overrides the hook to encode its own
+  // member variables into `fields`.
   virtual void encode_fields() {}
   void allocate(uint64_t bytes);
 

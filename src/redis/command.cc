@@ -16,8 +16,8 @@ namespace {
 
 constexpr size_t kQuotedBytesMax = 128;
 
-// A hash table of commands with linear probing. Every replica looks up each command that it
-// applies, so a lookup neither copies nor allocates.
+// A hash table of commands with linear probing. A lookup must be fast, because every replica looks
+// up each command that it applies. Lookups therefore neither copy nor allocate.
 class Directory {
  public:
   Directory() {
@@ -112,8 +112,8 @@ std::string level_error(const Command& command, Arguments arguments, uint8_t act
   return "ERR " + state::not_finalized(std::string(part).append(command.name) + "'", needed);
 }
 
-// Every replica calls this for each command that it applies, so it must be fast. It only checks the
-// names of commands and subcommands, not their options.
+// Returns the name of the first command or subcommand that does not exist at format level `level`.
+// Options are not checked. This must be fast: every replica calls it for each command it applies.
 std::optional<std::string> first_unknown(std::string_view commands, uint8_t level) {
   for (Reader reader(commands); reader.left() > 0;) {
     const uint64_t count = reader.count(1);

@@ -43,10 +43,10 @@ enum Flag : uint32_t {
   kBlind = 1u << 13,
   kAllKeys = 1u << 14,     // needs permission for all keys of the keyspace: KEYS, FLUSHDB
   kEveryGroup = 1u << 15,  // runs in each group of the keyspace: SCRIPT LOAD
-  // Only nodes and other commands may send the command. Its name begins with an underscore.
+  // An internal command, which clients cannot call. Its name begins with an underscore.
   kInternal = 1u << 16,
-  // The result may differ between replicas, because it depends on Lua or libm. So only the leader
-  // runs such a command, and the log stores the write commands that it has called (speculative
+  // The command depends on Lua or libm, so replicas might compute different results. Only the
+  // leader runs the command, and the log stores the resulting write commands (speculative
   // execution). The command must therefore make all its changes through Call::run().
   kSpeculative = 1u << 17,
   // These tell a connection how to route the command.
@@ -70,7 +70,7 @@ inline constexpr uint32_t kReadFast = kReadOnly | kFast;
          (flags & (kWrite | kMayReplicate)) != 0;
 }
 
-// A key that a command uses, with the rights (base/caller.h) that it needs.
+// A key that a command uses, and the rights (base/caller.h) that the client needs on that key.
 struct KeyUse {
   std::string_view key;
   uint8_t rights;
@@ -113,10 +113,10 @@ struct ScriptCalls {
 using Copied = uint64_t (*)(Arguments arguments, uint64_t size);
 [[nodiscard]] inline uint64_t nothing_copied(Arguments, uint64_t) { return 0; }
 [[nodiscard]] inline uint64_t all_copied(Arguments, uint64_t size) { return size; }
-// True if one of the arguments from position `first` on is this word, in any case.
+// True if an argument at position `first` or later equals `lower_word`, ignoring case.
 [[nodiscard]] bool has_option(Arguments arguments, size_t first, std::string_view lower_word);
-// Estimates how many bytes a command such as SET copies. It only copies the old value if it has the
-// option GET. The options begin at argument kFirstOption.
+// Estimates the bytes copied by a command such as SET, which copies the old value only if the
+// option GET is given. The options begin at argument kFirstOption.
 template <size_t kFirstOption>
 [[nodiscard]] uint64_t copied_with_get(Arguments arguments, uint64_t size) {
   return has_option(arguments, kFirstOption, "get") ? size : 0;
@@ -133,10 +133,10 @@ struct Keys {
   int first = 0;  // position among the arguments; 0: none
   int last = 0;   // negative: counted from the end
   int step = 0;
-  // An optional function that appends each key of the command to `uses`, with the rights that it
-  // needs. Set it if `first`, `last` and `step` cannot describe the keys, because their positions
-  // depend on other arguments or they need different rights. It must tolerate any arguments of the
-  // right arity; rejecting malformed ones is the job of the command itself.
+  // An optional function that appends each key of the command, and the rights needed on that key,
+  // to `uses`. Set `find` if the key positions depend on other arguments, or if the keys need
+  // different rights. The function must tolerate any arguments of the right arity; the command
+  // itself rejects malformed arguments.
   void (*find)(Arguments arguments, KeyUses& uses) = nullptr;
   Copied copied = nullptr;  // null: see Command::copied()
   // True for a command like LMOVE, which mostly moves or delivers existing data, but may need a
@@ -219,8 +219,8 @@ struct Command {
 };
 
 // True if the command may make the state larger: it has kDenyOom, or it is a script that may write.
-// A node that is short of memory refuses such commands. Unlike Redis, it accepts LMOVE and its
-// relatives, because workers need them to drain a queue.
+// A node that is short of memory refuses such commands. Unlike in Redis, LMOVE and similar commands
+// are exempt, because workers need them to drain a queue.
 [[nodiscard]] constexpr bool may_grow(const Command& command) {
   if (command.keys.uses_reserve) {
     return false;

@@ -32,9 +32,9 @@ class Iterator {
   Iterator(std::string_view fields, size_t score_bytes)
       : fields_(fields), reader_(fields), score_bytes_(score_bytes) {}
 
-  // Moves to the first or the next member. Returns false at the end.
+  // Moves to the next member; the first call moves to the first member. Returns false at the end.
   [[nodiscard]] bool next();
-  // Moves to this member. Returns false if there is none.
+  // Advances to `member`. Returns false if it is not among the remaining members.
   [[nodiscard]] bool find(std::string_view member);
 
   [[nodiscard]] std::string_view member();
@@ -59,12 +59,13 @@ class Iterator {
 
 // Appends one encoded member, without a score.
 void append(std::string& fields, std::string_view member);
-// Adds a member. `score` is empty for a set. REQUIRES: the member is not in the fields.
+// Adds a member to the encoded set `fields`. `score` is empty unless the set is a sorted set.
+// REQUIRES: the set does not contain the member yet.
 void insert(std::string& fields, std::string_view member, std::string_view score);
 
-// A decoded copy of a compact set, in the same form of sorted records (rows) that a large set uses.
-// Commands that iterate or need ranks read this copy through redis::Rows, so the same code works
-// for both encodings.
+// A copy of a compact set, decoded into sorted records (rows) like those of a large set. Commands
+// that iterate or need ranks read this copy through redis::Rows, so the same code works for both
+// encodings.
 class DecodedRows {
  public:
   enum class Order : uint8_t { kByMember, kByScore };

@@ -13,8 +13,8 @@ namespace quorate::redis {
 namespace {
 
 constexpr uint64_t kPackedCountMax = 128;
-// The maximum count for commands such as SRANDMEMBER. More elements cannot fit into a reply,
-// because each takes at least six bytes.
+// The maximum `count` argument of commands such as SRANDMEMBER. Each element takes at least six
+// bytes in RESP, so a larger count would exceed the size limit of a reply.
 constexpr uint64_t kRandomCountMax = limits::kRedisReplyBytesMax / 6;
 
 }  // namespace

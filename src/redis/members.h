@@ -61,8 +61,8 @@ class Pattern {
   Pattern(Call& call, std::string_view text);
   [[nodiscard]] bool matches(std::string_view name) const;
 
-  // These return the cost, in steps of the command's Budget, of compiling a pattern of `bytes`
-  // bytes and of matching a name against the pattern.
+  // These return the cost of compiling a pattern and of matching a name against it. `bytes` is the
+  // pattern's length. The unit is the "step", in which Budget limits the work of a command.
   [[nodiscard]] static uint64_t steps_to_compile(size_t bytes) { return 4 * bytes; }
   [[nodiscard]] static uint64_t steps_to_match(size_t bytes, size_t name_bytes) {
     return name_bytes * (1 + bytes / 64) / 32;

@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 // Messages: publishing, subscriptions, and keyspace notifications.
 //
-// Every Raft group of a keyspace stores a copy of all its subscriptions, so that any group can
-// count the receivers of a message in the whole cluster. Subscriptions are stored per node process,
-// which is called a listener. Its id is a random number that changes with each restart. Each
-// subscription is one metadata row (see store.h), shown here as name -> value:
+// Every Raft group of a keyspace stores a copy of all subscriptions in that keyspace, so that any
+// group can count the receivers of a message in the whole cluster. Subscriptions are stored per
+// node process, which is called a listener. A listener's id is a random number that changes with
+// each restart. Each subscription is one metadata row (see store.h), shown here as name -> value:
 //
 //   row = kind u8, channel or pattern as bytes, listener u64 big-endian -> count of clients varint
 #pragma once
@@ -18,8 +18,9 @@
 
 namespace quorate::redis {
 
-// The Command::group of the Pub/Sub commands. Their "keys" are channel names. The hash slot of a
-// channel only decides which Raft group publishes to it; any group can count its subscribers.
+// The command category (Command::group) of the Pub/Sub commands. These commands are routed by
+// channel name, as if it were a key. The channel's hash slot selects the Raft group that publishes
+// its messages. Any Raft group can count the channel's subscribers.
 inline constexpr std::string_view kMessageGroup = "pubsub";
 
 enum class Subscription : char { kChannel = 'c', kPattern = 'p', kShard = 's' };
@@ -31,8 +32,8 @@ inline constexpr std::string_view kPolicySetting = "maxmemory-policy";
 // Returns the value of a setting, or an empty string if it was never set.
 [[nodiscard]] std::string_view setting_of(const View& view, std::string_view name);
 
-// Publishes the keyspace notifications for an event, if notify-keyspace-events enables them. It
-// calls `charge` with the cost of its work, in steps of a Budget.
+// Publishes the keyspace notifications for an event, if notify-keyspace-events enables them. Calls
+// `charge` with the amount of work done, measured in the unit that Budget uses (steps).
 void notify(Store& store, Event event, std::string_view name, Address at,
             const std::function<void(uint64_t steps)>& charge);
 // Extracts the id of the subscribed node process (the listener) from the table key of a

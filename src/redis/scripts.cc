@@ -29,8 +29,8 @@ constexpr uint64_t kMetaRowsBytesMax = 64 * 1024 * 1024;
 // all keys) can store with SCRIPT LOAD. Such scripts are never evicted, so without this limit the
 // user could take up all the space for scripts.
 constexpr uint64_t kUserBytesMax = 8 * 1024 * 1024;
-// Each script or function counts this many bytes against the limits above, in addition to its
-// source. That also bounds the number of tiny scripts.
+// A fixed overhead that is added to the size of each script or function when the size limits are
+// checked. It keeps clients from storing a huge number of tiny scripts.
 constexpr uint64_t kMetaRowBytes = 256;
 constexpr size_t kHashDigits = 40;
 constexpr size_t kAgeBytes = sizeof(uint64_t);
@@ -48,9 +48,9 @@ Interpreter& interpreter_of(const Call& call) {
   return *call.session.interpreter;
 }
 
-// Runs an internal write command such as `_script`. Only the leader runs the commands that need
-// Lua, so they must make their changes this way to have them replicated. Returns the error text, or
-// an empty string.
+// Runs an internal write command such as `_script`, and returns its error text, or "" on success. A
+// command that needs Lua, such as EVAL, runs only on the leader. Its changes reach the followers
+// only if it makes them through this function.
 std::string change(Call& call, const Texts& words) {
   std::string text;
   Reply reply(text, 2);
@@ -178,9 +178,9 @@ void run_invocation(Call& call, Interpreter::Invocation invocation, std::optiona
   call.session.db = db;
 }
 
-// True if EVAL may add this script to the script cache. For a user without write permission for all
-// keys, the cache has a lower size limit, so that such a user cannot fill the node's memory. A
-// script that is not cached still runs, and clients send it again when EVALSHA fails.
+// True if EVAL may add this script to the script cache. A user who lacks write permission for some
+// keys may fill the cache only up to kUserBytesMax, to protect the node's memory. A script that is
+// not cached still runs, and clients send it again when EVALSHA fails.
 bool may_cache(Call& call, std::string_view source) {
   return call.session.access.may(rights::kWrite, {}) ||
          read_big_endian(Rows(call, MetaRows::kScripts).find("b").value_or("")) + source.size() <=
@@ -243,7 +243,7 @@ void put_script(Call& call) {
                   "OOM a user who may not write all keys can load at most 8 MiB of scripts");
     users.put(call[4], eight_bytes(sum));
   }
-  // Until the new script fits, evict the oldest of the scripts that EVAL has cached.
+  // Make room for the new script by evicting scripts that EVAL has cached, oldest first.
   for (uint64_t added = bytes; account(call, MetaRows::kScripts, added, 0) > kMetaRowsBytesMax;) {
     const Rows::Cursor oldest = ages.first();
     Call::require(oldest.valid(), kMetaRowsAreFull);
@@ -292,9 +292,9 @@ void kill_nothing(Call&) { Call::fail("NOTBUSY No scripts in execution right now
 
 // ---- functions ----------------------------------------------------------------------------------
 
-// The positions of the words in the internal command that stores a library: `_library name hash
-// source [function flags description]...`. The flags are one byte. A description is empty if there
-// is none, and otherwise "+" followed by its text.
+// The argument positions of the internal command that stores a library:
+//   _library name hash source [function flags description]...
+// `flags` is one byte. `description` is "+" followed by the text, or "" if the function has none.
 enum LibraryWord : size_t { kLibraryName = 1, kLibraryHash, kLibrarySource, kFirstFunction };
 constexpr size_t kWordsPerFunction = 3;
 
@@ -375,7 +375,8 @@ std::string_view take_library_name(std::string_view& source) {
   return *name;
 }
 
-// Returns the library's name. `quote` surrounds the name in the "already exists" error.
+// Stores a function library and returns its name. `quote` is the quotation mark around the name in
+// the "already exists" error: FUNCTION LOAD quotes the name, and FUNCTION RESTORE does not.
 std::string_view add_library(Call& call, std::string_view source, bool replaces,
                              const std::string& quote) {
   std::string_view code = source;

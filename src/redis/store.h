@@ -74,8 +74,7 @@ struct Key {
   uint64_t bytes = 0;     // the size of a string, or of a collection with all its rows
   uint64_t count = 0;     // the elements of a collection
   bool was_decompressed = false;
-  // For a hash, the earliest expiry time of any field. Unlike the six fields above, Store::put()
-  // stores it.
+  // For a hash, the earliest expiry time of any hash field. Store::put() saves it with the key.
   Stamp fields_expire = Stamp::never();
 };
 
@@ -111,16 +110,16 @@ class View {
   [[nodiscard]] virtual uint8_t frequency_of(Address) const { return 0; }
 };
 
-// Adds the writing operations to View. Their string arguments may point into the table itself.
+// Extends View with write operations. Strings passed to these operations may point into table().
 class Store : public View {
  public:
   // Creates or replaces a key. If the old value was a different collection (its head has another
   // id), the elements of that collection are removed. Fails if the value violates a unique index.
   [[nodiscard]] virtual Status put(Address at, const Key& key) = 0;
-  // REQUIRES: the key exists. With `keeps_rows`, the elements of a collection stay in the table, as
-  // RENAME needs. The caller must then store the key's value (the head) under another key.
+  // Deletes a key. REQUIRES: the key exists. With `keeps_rows`, which RENAME uses, a collection's
+  // elements stay in the table. The caller must then store the key's value under another key.
   virtual void remove(Address at, bool keeps_rows) = 0;
-  // REQUIRES: the key is found, and the time is in the future.
+  // Sets the expiry time of a key. REQUIRES: the key exists, and `expires` is in the future.
   virtual void expire(Address at, Stamp expires) = 0;
   // Writes a row. REQUIRES: the table has not changed since `place` was obtained from it.
   virtual void put_row(const state::Table::Place& place, std::string_view value) = 0;
@@ -128,8 +127,9 @@ class Store : public View {
   virtual void erase_row(const state::Table::Place& place) = 0;
   // Publishes a message to the subscribers on all nodes.
   virtual void emit(std::string_view channel, std::string_view message, bool is_sharded) = 0;
-  // Stores the encoded command that would put the elements of a blocking pop back. The group runs
-  // the command unless the client's node confirms that it has delivered the reply.
+  // Keeps a blocking pop from losing elements. `command` is an encoded command that puts the popped
+  // elements back. The group runs `command` unless the client's node confirms delivery of the
+  // reply.
   virtual void add_unacked_pop(Db db, std::string_view command) = 0;
 
   // A command makes its changes between begin() and commit() or undo(). These calls may be nested.
@@ -138,13 +138,13 @@ class Store : public View {
   [[nodiscard]] virtual Status commit() = 0;
   virtual void undo() = 0;
   // Called before each write command. `is_allowed_when_full` is true if that command may run at the
-  // memory limit, like DEL or LPOP. As in Redis, the first write of a script decides: if that one
-  // is allowed, the rest of the script may add data too.
+  // memory limit, like DEL or LPOP. As in Redis, only the first write of a script is checked
+  // against the limit. If that write is allowed, the rest of the script may add data.
   virtual void note_write(bool is_allowed_when_full) = 0;
 
-  // The work and memory that changes have used, to be charged to the command's budget. This
-  // includes the changes that the store makes by itself, such as index entries and the removal of
-  // expired keys. All replicas get the same numbers.
+  // The work and memory that writes have consumed, to be charged to the command's budget. The cost
+  // includes the store's own writes, such as updating indexes and removing expired keys. All
+  // replicas compute the same cost.
   struct Cost {
     uint64_t steps = 0;         // since the last call, or the last begin() or undo()
     uint64_t memory_bytes = 0;  // undo records and growth since the outermost begin()

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// The options and replies of the KV.* commands on keys, which expose versions and revisions.
+// Parses the options and writes the replies of commands such as KV.GET and KV.MPUT. These commands
+// expose the versions and revisions of keys.
 //
 // The commands themselves are in plain/kv.cc. These helpers are separate because the fast paths
 // that bypass the Redis command table (kv::Put, kv::PutMany and the queries) use them too.
@@ -37,7 +38,8 @@ struct Condition {
       io("number", self.number);
     }
   }
-  // A comparison with the value reveals something about it, and so needs the read right.
+  // A condition on the key's value reveals information about that value, so the caller needs read
+  // access.
   [[nodiscard]] uint8_t rights() const { return kind == Kind::kValue ? rights::kRead : 0; }
   // Returns an error if the condition does not hold. To compare values (kValue), the caller must
   // have looked up `key` with its value.

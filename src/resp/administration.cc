@@ -33,7 +33,8 @@ void run_role(Client& client, Arguments, Reply& reply) {
   reply.field("connect", -1);
 }
 
-// REPLICAOF NO ONE succeeds on a master, and changes nothing there.
+// Only REPLICAOF NO ONE is supported, and it changes nothing. It succeeds if this node can reach a
+// majority, because such a node already presents itself as a Redis master.
 void run_replicaof(Client& client, Arguments arguments, Reply& reply) {
   if (!is_word(arguments[1], "no") || !is_word(arguments[2], "one")) {
     reply.error("ERR a node cannot be a replica of Redis; use quorate kv import --follow");
@@ -324,7 +325,7 @@ std::string_view value_error(Client& client, const Setting& setting, std::string
     return "argument couldn't be parsed into an integer";
   }
   if ((is_memory || setting.kind == SettingKind::kNode) && !client.scope().administers()) {
-    return "only administrators of the cluster may change it";
+    return "only administrators of the cluster may change this setting";
   }
   if (setting.kind == SettingKind::kNode && (number < setting.min || number > setting.max)) {
     return number < 0 ? "argument must not be negative" : "argument is too large";

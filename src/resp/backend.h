@@ -59,8 +59,8 @@ struct Backend {
   }
   [[nodiscard]] uint64_t random() { return mix64(++random_state); }
   // Returns the format level (the version of the replicated formats) at which Redis commands run.
-  // It is the cluster's active level, capped at the level of this release. Only the simulator needs
-  // the cap, because it activates a higher level that adds no Redis commands.
+  // It is the cluster's active level, capped at the level of this release. The cap only matters in
+  // the simulator, which activates a level above that of this release.
   [[nodiscard]] uint8_t active_level() const {
     return std::min(kv.proposer().active_level(), state::kFormatLevel);
   }

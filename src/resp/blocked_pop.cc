@@ -10,14 +10,15 @@
 namespace quorate::resp {
 namespace {
 
-// The node waits this long after a pop's reply before it acknowledges the pop to the Raft group. If
-// the node crashes earlier, the group puts the element back. This protects a client that crashes
-// together with the node, before it has stored the element safely.
+// A Raft group keeps a popped element until the node acknowledges the pop, and puts the element
+// back if the node crashes first. The node sends the acknowledgement this long after its reply to
+// the client. The delay protects a client that crashes together with the node before it has stored
+// the element.
 constexpr Duration kAckDelay = Duration::seconds(1);
 constexpr Duration kAckInterval = Duration::millis(250);
-// If the timer that acknowledges a pop fires this late, the node's process must have been paused.
-// The client may have timed out meanwhile and dropped the element, so the element is put back
-// instead of being acknowledged.
+// If a pop's acknowledgement is overdue by more than this, the node's process was probably paused.
+// The client may have timed out meanwhile and never read the reply, so the node puts the popped
+// element back.
 constexpr Duration kPauseThreshold = Duration::seconds(1);
 // Blocked clients are served in order of arrival, so a new pop first lets the clients that are
 // already waiting wake up. It waits at most this long for that: if the local replica lags further,
@@ -48,9 +49,9 @@ void BlockedPop::start(Arguments arguments, const redis::KeyUses& uses, uint16_t
   redis::append_command(arguments, words_);
   slot_ = slot;
   positions_ = parts_.queues.join(*this, parts_.scope.database(), uses);
-  // A new pop normally acknowledges the connection's previous pop. But a pipelining client may have
-  // sent the new pop before it received the previous reply. If that reply has not been delivered
-  // yet, start a new series of pop ids, which acknowledges nothing.
+  // The Raft group takes a pop as proof that the client has received the previous pop with an id of
+  // the same series. A pipelining client may not have received it yet. So if the previous reply is
+  // still undelivered, start a new series of pop ids.
   if (!parts_.connection.has_delivered(parts_.history.last_reply_end) &&
       !MUTANT(pipelined_pops_share_a_hold)) {
     ++parts_.history.series;
@@ -68,12 +69,12 @@ bool BlockedPop::is_behind_waiting_command() const {
   });
 }
 
-// Keeps a new pop from overtaking clients that are already blocked. This command's read-only
-// attempt has found an element at `revision`, but the local replica may not have applied that push
-// yet. So wait until the push has woken the earlier clients, and only then send the pop.
+// Keeps a new pop from overtaking clients that are already blocked. A read has shown that an
+// element exists at `revision`. The blocked clients wake up only when the local replica has applied
+// that revision, so the new pop is delayed until then.
 void BlockedPop::pop_after_earlier_commands(Revision revision) {
-  // `pop` is called both when the node has caught up and at the timeout. Only the first call sends
-  // the pop.
+  // The lambda is called twice: when the local replica reaches `revision`, and after
+  // kCatchUpTimeout. Only the earlier call sends the command.
   const auto pop = [pending = std::make_shared<std::shared_ptr<BlockedPop>>(shared_from_this())] {
     if (const std::shared_ptr<BlockedPop> self = std::exchange(*pending, nullptr)) {
       self->send(Attempt::kWrite);
@@ -88,9 +89,9 @@ void BlockedPop::retry(bool expects_element) {
     return;
   }
   if (parts_.connection.has_left_unnoticed()) {
-    // The client has disconnected, so pass the wakeup on. Closing the connection calls end(), which
-    // wakes the next blocked command because of note_change(). Close from a timer, since a long
-    // queue of disconnected clients would otherwise cause a deep recursion.
+    // The client has disconnected, so pass the wakeup on to the next blocked command. Closing the
+    // connection calls end(), which does that if a key change was noted, so note one here. Close
+    // from a timer, so that a long queue of disconnected clients causes no deep recursion.
     note_change(Revision(UINT64_MAX));
     parts_.backend.run_after({}, [connection = owner_] { connection->close(); });
     return;
@@ -146,10 +147,10 @@ void BlockedPop::on_answer(const Status& status, const kv::Ran& ran) {
                        ? redis::kWrongType
                        : "NOGROUP the consumer group this client was blocked on no longer exists");
   }
-  // As in Redis, the client keeps waiting if its key was replaced by a key of another type. There
-  // are two exceptions, which get the error instead. A command with several keys would fail on
-  // that key at every retry. For BLMOVE and similar commands (kDenyOom), the error may be about the
-  // destination key.
+  // As in Redis, the client keeps waiting if its key now has another type. Two kinds of commands
+  // return WRONGTYPE to the client, though. A command with several keys does, because every retry
+  // would fail on the replaced key. BLMOVE and similar commands (kDenyOom) do, because the key with
+  // the wrong type may be their destination.
   if (key_was_replaced && positions_.size() == 1 && (command_.flags & redis::kDenyOom) == 0) {
     return wait(ran);
   }
@@ -176,8 +177,8 @@ void BlockedPop::wait(const kv::Ran& ran) {
   if (stop_ != Stop::kNone) {
     return end_if_waiting();
   }
-  // Retry at once if a change may have been missed. That is the case if a key has changed since
-  // this attempt ran, or if the change feed starts at a later revision than the attempt saw.
+  // The attempt found no element at `ran.revision`. Retry at once if a key has changed since then.
+  // Also retry if our subscription to changes starts after that revision and may have missed some.
   const Revision followed_after = parts_.queues.follow(group(), ran.revision);
   if (std::max(std::exchange(changed_at_, {}), followed_after) > ran.revision) {
     retry(false);
@@ -225,9 +226,9 @@ void BlockedPop::end(const Status& status, std::string_view reply) {
   }
   const WaitQueues::Pops successors = parts_.queues.leave(group(), positions_);
   done_(status, reply);
-  // Pass the wakeup on to the next command in each queue. This command may have been woken for an
-  // element and then left it there, for example because it popped from another of its keys. That
-  // cannot have happened if it timed out and none of its keys changed.
+  // Wake the next blocked command on each key. This command may have been woken for an element that
+  // it did not take, for example because it popped from another key. No wakeup is needed if this
+  // command was stopped, as by a timeout, and none of its keys changed.
   if (stop_ == Stop::kNone || !changed_at_.none()) {
     for (const std::shared_ptr<BlockedPop>& successor : successors) {
       successor->retry(false);
@@ -289,9 +290,10 @@ Revision WaitQueues::follow(GroupId group, Revision after) {
   return *followed_after;
 }
 
-// Wakes one command for each element of a list or sorted set, and every reader of a stream. Stream
-// readers also react to a deletion. The commands are collected first, because a retry may complete
-// at once and change the queue.
+// Wakes the commands that are blocked on the changed key. For a list or sorted set, one command is
+// woken per element. For a stream, all readers are woken, even if the key was deleted. The commands
+// are collected before any is woken, because a woken command may complete at once and change the
+// queue.
 void WaitQueues::on_change(GroupId, kv::KeyspaceId keyspace, const kv::Change& change) {
   const auto entry = change.kind > kv::Change::Kind::kExpire
                          ? queues_.end()
@@ -317,9 +319,9 @@ void WaitQueues::on_change(GroupId, kv::KeyspaceId keyspace, const kv::Change& c
   }
 }
 
-// The change feed has lost some of the group's changes, so any key may have changed. Waiting
-// commands retry now. A command with an attempt in flight is marked as changed at the highest
-// possible revision, which makes it retry after that attempt.
+// Called when some of the group's change notifications were lost. Any key may have changed, so all
+// blocked commands of the group must retry. If a command has an attempt in flight, note_change()
+// with the highest revision makes it retry should that attempt find nothing.
 void WaitQueues::on_gap(GroupId group) {
   Pops woken;
   for (const auto& [key, queue] : queues_) {
@@ -360,8 +362,9 @@ bool UnackedPops::Pop::must_go_back(Instant now) const {
   return now > due + kPauseThreshold || !has_arrived();
 }
 
-// This overwrites the entry for the connection's previous pop in the same series. The previous pop
-// needs no explicit acknowledgement (a Release), because applying the new pop has acknowledged it.
+// Records a pop that must be acknowledged to its Raft group later. The record replaces that of the
+// connection's previous pop in the same group and series of pop ids (see BlockedPop::start()). That
+// is safe, because the group treats the new pop as an acknowledgement of the previous one.
 void UnackedPops::add(Connection& connection, PopHistory& history, GroupId group,
                       std::string pop_id) {
   history.last_reply_end = connection.output_end();
@@ -406,9 +409,9 @@ void UnackedPops::release_due() {
   }
 }
 
-// Sends a Release, which acknowledges the pops or puts their elements back. It is not retried: if
-// it is lost, the group puts the elements back after a timeout. They may then be delivered twice,
-// but are never lost.
+// Sends a Release command, which makes the pops final or, if `puts_back` is true, puts their
+// elements back. The command is not retried: if it never arrives, the group puts the elements back
+// after a timeout. An element may then be delivered twice, but is never lost.
 void UnackedPops::send_release(GroupId group, const std::vector<std::string>& pop_ids,
                                bool puts_back) {
   for (auto at = pop_ids.begin(); at != pop_ids.end();) {

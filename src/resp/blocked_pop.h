@@ -3,8 +3,8 @@
 // commands, with one queue per key. UnackedPops: tracks popped elements until their replies have
 // reached the clients.
 //
-// Each attempt runs the command once in its Raft group. An attempt that will probably find nothing
-// is sent as a read-only query, so waiting writes nothing to the log.
+// A blocked command may run several times in its Raft group; each run is an "attempt". An attempt
+// that will probably find nothing is sent as a read-only query, which writes nothing to the log.
 //
 //                    found nothing              a key has changed
 //   kFirstAttempt  ---------------->  kWaiting  ----------------->  kRetrying
@@ -21,8 +21,9 @@
 //   1. No wakeup is lost. A command joins the queues of its keys before its first attempt, and the
 //      Feed reports every change after the revision of that attempt.
 //   2. The clients of one node are served in the order of their arrival.
-//   3. A popped element is delivered at least once. The group puts it back unless the reply has
-//      reached the client's machine, and this node has kept running for a second after that.
+//   3. A popped element is delivered at least once. The pop becomes final once the reply has
+//      reached the client's machine and this node has run for one more second. If that does not
+//      happen, the group puts the element back.
 #pragma once
 
 #include <algorithm>
@@ -57,8 +58,8 @@ struct PopHistory {
   uint64_t attempts = 0;
   // The offset in the connection's output at which the last pop's reply ends.
   uint64_t last_reply_end = 0;
-  // True if the last pop found an element without waiting. The next one will probably find one too,
-  // so it is sent as a write at once, instead of as a query first.
+  // True if the last pop found an element without waiting. The next pop will probably succeed too,
+  // so it skips the read-only query that checks for data, and goes straight to the Raft log.
   bool last_was_immediate = false;
 };
 
@@ -174,9 +175,8 @@ class BlockedPop : public std::enable_shared_from_this<BlockedPop> {
 
   // ---- for WaitQueues ---------------------------------------------------------------------------
   void note_change(Revision revision) { changed_at_ = std::max(changed_at_, revision); }
-  // Runs the command again if the state is kWaiting. With `expects_element`, it is sent as a write
-  // at once. Otherwise it is sent as a query first, which writes nothing to the log if there is no
-  // data.
+  // Runs the command again if the state is kWaiting. Normally a read-only query first checks for
+  // data, to avoid a useless log entry. If `expects_element` is true, that query is skipped.
   void retry(bool expects_element);
   [[nodiscard]] GroupId group() const { return parts_.pipeline.group(); }
   [[nodiscard]] redis::Type awaited_type() const { return awaited_type_; }

@@ -136,7 +136,7 @@ void Client::on_error(std::string_view command, std::string_view text) {
 Session::Taken Client::dispatch(Table::Entry& entry, Arguments arguments) {
   const Action& action = entry.row->action;
   const Routing routing = action.routing;
-  // These handlers decide for themselves whether they may overlap with the commands in flight.
+  // A kPrefix or kConcurrent handler decides itself whether to wait for the commands in flight.
   if (routing == Routing::kPrefix || routing == Routing::kConcurrent) {
     return action.pipelined(*this, arguments);
   }
@@ -202,8 +202,8 @@ Table::Entry* Client::find(Arguments arguments, std::string& error) {
 }
 
 // Returns true if the command must wait because the client's credentials are being rechecked. The
-// connection only retries a deferred command when a reply completes. So if nothing is in flight,
-// this reserves an empty reply, which completes when the check ends.
+// connection retries a waiting command only when a pending reply completes. If no reply is pending,
+// this function adds an empty dummy reply that completes after the check, to trigger the retry.
 bool Client::must_wait_for_rights() {
   scope_.recheck(connection_.used_at());
   if (scope_.is_checking() && connection_.in_flight() == 0) {
@@ -213,9 +213,10 @@ bool Client::must_wait_for_rights() {
   return scope_.is_checking();
 }
 
-// Returns true if the command must wait for the end of a CLIENT PAUSE. The connection only retries
-// a command when a reply completes, so this reserves an empty reply that completes when the pause
-// ends. Logins and administrative commands never wait, so that an operator can end the pause.
+// Returns true if the command must wait for the end of a CLIENT PAUSE. The connection retries a
+// waiting command only when a pending reply completes. To trigger the retry, this function adds an
+// empty dummy reply that completes after the pause. Logins and administrative commands never wait,
+// so that an operator can end the pause.
 bool Client::must_wait_for_pause(const Row& row) {
   constexpr uint32_t kMayWrite = kWrite | kMayReplicate | kRunsLua | kCommitsMulti;
   if ((row.flags & (kNoAuth | kAdmin)) != 0 ||
@@ -259,9 +260,9 @@ std::string Client::admission_error(const Table::Entry& entry, Arguments argumen
   if ((row.flags & kNoInline) != 0 && connection_.is_inline()) {
     return "ERR '" + entry.name + "' must be sent as a RESP array, not as an inline command";
   }
-  // Limit the number of arguments if the command processes them here, on the event loop. Commands
-  // that run in the state machine have a work budget there instead. The command after a prefix such
-  // as ONCE is checked separately.
+  // Limit the number of arguments, so that a handler cannot block the event loop for long. Commands
+  // that run in the state machine are exempt, because the state machine limits their work. A prefix
+  // such as ONCE is exempt, because the command after it is checked separately.
   const Routing routing = row.action.routing;
   const bool runs_on_loop =
       routing == Routing::kBlocking || (!row.action.is_in_machine() && routing != Routing::kPrefix);
@@ -290,9 +291,9 @@ Session::Taken Client::refuse_unknown(Arguments arguments, const std::string& er
 }
 
 void Client::queue(Table::Entry& entry, Arguments arguments) {
-  // A transaction runs in a single Raft group. If the keyspace has several partitions, that group
-  // cannot run a command that needs all keys, such as KEYS. Such a command is run by the connection
-  // instead of the state machine, or is refused.
+  // A transaction runs in the state machine of a single Raft group. In a partitioned keyspace, that
+  // group has only some of the keys, so it cannot run a command such as KEYS. transaction_.queue()
+  // either refuses such a command or queues it to run outside the state machine.
   const bool has_partitions = context_.kv.only_group_of(keyspace()).none();
   const bool is_in_machine =
       entry.command != nullptr &&
@@ -437,9 +438,11 @@ Pipeline& Client::pipeline_of(GroupId group) {
 
 // ---- data commands: one function for each Routing -----------------------------------------------
 
-// Serves a read directly from this node's replica. Returns false if the command must be sent to the
-// group instead: if the replica may not serve the read, if an earlier command to the group is
-// unanswered, or if the command turns out to write or to take long.
+// Serves a read directly from this node's replica. Returns false if the caller must send the
+// command to the Raft group, which happens in these cases:
+// - The local replica is not allowed to serve the read.
+// - An earlier command to the group is still in flight.
+// - The command turns out to write or to take long.
 bool Client::read_locally(Table::Entry& entry, Arguments arguments, GroupId group) {
   if (options_.need_log() ||
       (!pipeline_of(group).is_idle() && !MUTANT(pipeline_reads_overtake_writes))) {
@@ -517,8 +520,8 @@ bool Client::send_gathered() {
 }
 
 void Client::send_alone(const Table::Entry& entry, Arguments arguments, Route route) {
-  // Use the canonical command name. The group only recognizes a retry under ONCE if its bytes are
-  // the same, and the client may spell the name in another case.
+  // Send the canonical command name, because a client may write "set" first and "SET" in a retry.
+  // The group recognizes the retry of a ONCE command only if both requests have identical bytes.
   std::vector<std::string_view> words(arguments.begin(), arguments.end());
   words.front() = entry.parent == nullptr ? entry.row->name : entry.parent->name;
   Batch batch{.slot = route.slot};
@@ -603,8 +606,8 @@ void Client::stop_scripts(Ticket ticket) {
   }
   const std::vector<GroupId> groups = context_.kv.groups_of(keyspace(), {});
   const auto groups_left = std::make_shared<size_t>(groups.size());
-  // Reply OK as soon as any group has stopped a script. NOTBUSY is written after the last group has
-  // responded, but has no effect after an OK, because only a ticket's first finish() counts.
+  // Reply OK as soon as any group has stopped a script, and NOTBUSY if none has. The last response
+  // always calls finish() with NOTBUSY, but finish() does nothing if the reply is already OK.
   const auto on_answer = [groups_left, ticket, connection = connection_.shared_from_this()](
                              const Status& status, std::string_view answer, const state::Origin&) {
     if (status.ok() && state::code_of(answer) == Code::kOk) {

@@ -26,7 +26,8 @@
 
 namespace quorate::resp {
 
-// The options that ONCE, FENCE and READ have set for the current command.
+// The options of the current command. A client sets them with the command prefixes ONCE
+// (idempotency key), FENCE (fencing token) and READ (read consistency).
 struct CommandOptions {
   state::CommandKey once = {};
   verb::Fence fence = {};  // the lock's name points into the command's arguments
@@ -36,9 +37,9 @@ struct CommandOptions {
   [[nodiscard]] bool are_default() const { return !need_log() && mode.allows_minority; }
 };
 
-// Says what the client sees if the cluster did not respond to a command. Standard Redis commands
-// close the connection, because Redis clients can handle that but do not know Quorate's error
-// codes. Quorate's own commands reply with an error.
+// Says what the client sees if the cluster did not respond to a command. For a standard Redis
+// command, the node closes the connection: Redis clients can handle a disconnect, but do not know
+// Quorate's error codes. For Quorate's own commands, the node replies with an error.
 enum class OnUnanswered : uint8_t { kClose, kReplyWithError };
 
 class Client final : public Session {
@@ -97,8 +98,8 @@ class Client final : public Session {
   // Runs the command that follows a prefix such as ONCE or FENCE, with the options that the prefix
   // has set.
   [[nodiscard]] Taken take_command_with(const CommandOptions& options, Arguments arguments);
-  // These three return the options that a prefix has set for the current command. The results are
-  // only valid until the command's handler returns.
+  // These three return the options that a prefix (ONCE, FENCE or READ) has set for the current
+  // command. The results are only valid until the command's handler returns.
   [[nodiscard]] const CommandOptions& options() const { return options_; }
   [[nodiscard]] kv::WriteOptions write_options() const {
     return {.key = options_.once, .fence = options_.fence, .caller = caller()};
@@ -116,8 +117,8 @@ class Client final : public Session {
   // Each of these reserves the slot for the command's reply (a ticket). It returns nullopt if the
   // command must wait for earlier ones; the handler must then return Taken::kLater.
   [[nodiscard]] std::optional<Ticket> begin_read(size_t expected_bytes = kUnknownBytes);
-  // `bytes` is the size of the command's values. A very large write does not overlap with other
-  // commands.
+  // Like begin_read(), for a write. `bytes` is the size of the command's values. A very large write
+  // does not overlap with other commands.
   [[nodiscard]] std::optional<Ticket> begin_write(kv::KeyspaceId keyspace, Arguments keys,
                                                   size_t bytes = 0);
   [[nodiscard]] std::optional<Ticket> begin_exclusive();
@@ -128,14 +129,16 @@ class Client final : public Session {
   void begin_wait(UniqueFunction<void()> give_up) { give_up_ = std::move(give_up); }
   void end_wait() { give_up_ = nullptr; }
   [[nodiscard]] bool is_blocked() const { return blocked_ != nullptr && blocked_->is_blocked(); }
-  // See BlockedPop::unblock(). REQUIRES: is_blocked().
+  // Ends the wait of a blocking command such as BLPOP. The client gets `error`, or the reply for a
+  // timeout if `error` is empty. REQUIRES: is_blocked().
   void unblock(std::string_view error) { blocked_->unblock(error); }
 
   // ---- for handlers that send data commands -----------------------------------------------------
   // Returns the error text if the client may not run the command now, otherwise an empty string.
   [[nodiscard]] std::string command_error(const redis::Command& command, Arguments arguments);
-  // These set `route` to the Raft group that owns the command's keys, or the given key. They return
-  // false if the keys are not all in one group, including keys added to `route` earlier.
+  // These set `route` to the Raft group that owns the command's keys, or the given key. Several
+  // calls may share one `route`. A call returns false if the keys added so far are not all in one
+  // group.
   [[nodiscard]] bool add_route(const redis::Command& command, Arguments arguments, Route& route);
   [[nodiscard]] bool add_route(std::string_view key, Route& route) const;
   // The keys of the command that was last passed to add_route().
@@ -155,7 +158,8 @@ class Client final : public Session {
   // error, or else the last reply. REQUIRES: no other command of this client is in flight.
   void run_in(const std::vector<GroupId>& groups, Arguments words, Answered done);
   // Completes a command. If the status is ok, `write` writes the reply. Otherwise the client gets
-  // an error, or is disconnected if the cluster did not answer and `reaction` says so.
+  // an error. Exception: if the cluster did not respond and `reaction` is kClose, the connection is
+  // closed.
   void finish(Ticket ticket, const Status& status, OnUnanswered reaction,
               UniqueFunction<void(Reply&)> write);
 

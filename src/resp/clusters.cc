@@ -49,7 +49,7 @@ bool is_served(const ClusterView& view, NodeId id) {
 
 // Returns the node to report as the master of these slots. Normally that is the group's leader, and
 // during an election it is another replica. If the chosen node has no Redis port, this node reports
-// itself. That works because any node can serve any key, and it keeps the slot map complete.
+// itself, so that the slot map has no gaps. That is safe because any node can serve any key.
 NodeId first_of(const ClusterView& view, const SlotsView& slots) {
   if (is_served(view, slots.leader)) {
     return slots.leader;

@@ -77,8 +77,8 @@ static_assert(kManyArguments != 0, "the flags must fit into 32 bits");
 constexpr uint32_t kAnyTime = kLoading | kStale | kNoScript;
 
 // The maximum number of arguments for blocking commands and for commands with a handler. Both kinds
-// process their arguments on the event loop without yielding. The limit is enough for the largest
-// batch with three arguments per item.
+// process their arguments on the event loop without yielding. The limit is enough for a command
+// with limits::kBatchItemsMax items of three arguments each.
 inline constexpr size_t kHandlerArgumentsMax = 32 * 1024;
 
 struct Row;
@@ -134,8 +134,9 @@ using redis::kNotAnInteger;
 using redis::kSyntaxError;
 using redis::kWrongType;
 
-// Writes the error reply for a standard Redis command. A kPreconditionFailed status that has no
-// Reason gets the plain code ERR, because its message is already the text that Redis would send.
+// Writes the error reply for a standard Redis command. The reply normally begins with the error
+// code of `status`. A failed increment (kPreconditionFailed without a Reason) begins with ERR, as
+// in Redis.
 void write_failure(const Status& status, Reply& reply);
 // Writes the error reply for a transaction or a Quorate-specific command. The reply begins with the
 // error code of `status`.

@@ -371,8 +371,8 @@ struct KillFilter {
   std::optional<Instant> connected_by;  // from MAXAGE
   bool skip_me = true;
   NodeId other_node;  // set if `id` names a client of another node
-  // Only set for CLIENT UNBLOCK. It is the error that the blocked client receives. If it is empty,
-  // the client gets the timeout reply instead.
+  // For CLIENT UNBLOCK: the error to send to the blocked client, or "" to send its command's
+  // timeout reply. For CLIENT KILL: nullopt.
   std::optional<const char*> unblock_with;
 
   void set_id(Context& context, int64_t given) {
@@ -715,8 +715,8 @@ NodeId localize_client_id(Context& context, int64_t& id) {
   if (node != view.self) {
     return view.node(node) == nullptr ? NodeId() : node;
   }
-  // Strip the node number from the id if the local connection ids lack it. They only include it
-  // when several processes share the port.
+  // Convert `id` to the form that this node's connections use. Their ids include the node number
+  // only if several processes share the port.
   if (const auto& all = context.server.all(); !all.empty() && all.front()->id() < kIdsPerNode) {
     id %= static_cast<int64_t>(kIdsPerNode);
   }

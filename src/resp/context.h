@@ -118,8 +118,8 @@ struct Context : Backend {
   [[nodiscard]] bool is_cluster(kv::KeyspaceId keyspace) const {
     return is_always_cluster || kv.groups_of(keyspace, {}).size() > 1;
   }
-  // False if this node is cut off from the majority of a group of the keyspace. It then reports the
-  // role of a replica, so that the usual health checks for Redis fail.
+  // True if this node can reach a majority in every Raft group of the keyspace. If it cannot, the
+  // node reports its Redis role as replica, so that the usual health checks for Redis fail.
   [[nodiscard]] bool has_majority(kv::KeyspaceId keyspace) const {
     const ClusterView view = topology.view();
     const std::vector<GroupId> groups = kv.groups_of(keyspace, {});

@@ -20,8 +20,8 @@ class Cursors {
  public:
   explicit Cursors(size_t size_max = limits::kRespCursorsMax) : size_max_(size_max) {}
 
-  // Sets the number of the next cursor. Each process starts at a different number, so that it does
-  // not mistake a cursor from before its restart for one of its own.
+  // Sets the number of the next cursor. A node uses a different number after each restart, so that
+  // a client's old cursor is not mistaken for a new one.
   void begin_at(uint64_t cursor) { next_ = cursor; }
   // Stores a scan position, and returns a new cursor for it. The cursor is never 0, which ends a
   // SCAN.

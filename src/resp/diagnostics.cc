@@ -100,8 +100,8 @@ void SlowLog::add_shortened(Client& client, Duration time, Words words) {
   set_size_max(size_max_);
 }
 
-// The group does not report which command of a batch was slow, so the batch gets a single entry.
-// That entry has the word "(batch)", and then the name and first argument of each command.
+// Adds one slow log entry for a whole batch, because the Raft group does not report which command
+// was slow. The entry shows "(batch)", and then the name and first argument of each command.
 void SlowLog::add_batch(Client& client, Duration time, std::string_view commands, size_t count) {
   Reader reader(commands);
   std::vector<std::string_view> command;
@@ -212,7 +212,7 @@ void pause_all_nodes(const Place& place, Duration time, bool holds_reads) {
   });
 }
 
-// An administrator of the cluster sees the entries of all keyspaces.
+// A client sees the slow log entries of its keyspace. A cluster administrator sees all entries.
 bool is_shown_to(const Scope& scope, const SlowLog::Entry& entry) {
   return scope.administers() || entry.keyspace == scope.keyspace();
 }

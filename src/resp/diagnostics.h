@@ -38,7 +38,8 @@ class SlowLog {
     add_shortened(client, time, shorten(arguments));
   }
   void add_shortened(Client& client, Duration time, Words words);
-  // Adds one entry for a batch of encoded commands, of which the group has run the first `count`.
+  // Adds one slow log entry for a whole batch. `commands` holds the encoded commands, and only the
+  // first `count` of them were executed.
   void add_batch(Client& client, Duration time, std::string_view commands, size_t count);
   void set_size_max(size_t size);
 
@@ -73,7 +74,7 @@ class ClientPause {
   explicit ClientPause(Backend& backend) : backend_(backend) {}
 
   // Starts or extends a pause. As in Redis, overlapping pauses use the later end time and the
-  // stricter mode. A time of zero ends the pause.
+  // stricter mode. If `time` is zero, the current pause ends at once.
   void set(Duration time, bool holds_reads);
   // When the pause ends, completes the reply slot `ticket` without writing any bytes. That makes
   // the connection retry its paused command. REQUIRES: is_active().

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// Lists the commands that have a handler in this folder. Each source file defines the command table
-// entries (rows) for one topic, called a family. A handler is declared here if its table entry is
-// in another file.
+// Lists the Redis commands that have a handler in this folder. A Row is an entry of the command
+// table. A family is the set of Rows for one topic, and is defined in one source file. A handler is
+// declared here only if it is in a different file than its Row.
 #pragma once
 
 #include <span>
@@ -15,8 +15,8 @@ namespace quorate::resp {
 
 struct Context;
 
-// Returns the commands of all the functions below. The server adds the commands of the other
-// services, such as locks and queues, to this list.
+// Returns the command families that this folder implements (the *_rows() functions below). The
+// server adds the commands of the other services, such as locks and queues, to this list.
 [[nodiscard]] std::vector<std::span<const Row>> core_families();
 
 // The commands of the Sentinel port.
@@ -55,15 +55,15 @@ void run_help(Client& client, Arguments arguments, Reply& reply);
 
 // ---- connections.cc -----------------------------------------------------------------------------
 // Returns this node's lines for a CLIENT LIST that runs on another node. Each client id includes
-// the id of this node (see kIdsPerNode), so that CLIENT KILL on the other node cannot mistake it
-// for one of its own clients.
+// the id of this node (see kIdsPerNode), so that CLIENT KILL cannot confuse clients of different
+// nodes.
 [[nodiscard]] std::string clients_for_peer(Context& context);
 // Runs a CLIENT KILL or CLIENT UNBLOCK that another node has forwarded. Returns the number of
 // affected clients, or nothing if the command is invalid.
 [[nodiscard]] std::optional<uint64_t> interrupt_for_peer(Context& context,
                                                          std::string_view command);
-// Resolves a client id from any node's CLIENT LIST. If the client is connected to another node, it
-// returns that node. Otherwise it returns NodeId(), and changes `id` to the local connection id.
+// Returns the node to which the client `id` is connected; `id` may come from any node's CLIENT
+// LIST. For a client of this node, returns NodeId() and changes `id` to the local connection id.
 [[nodiscard]] NodeId localize_client_id(Context& context, int64_t& id);
 
 // ---- diagnostics.cc -----------------------------------------------------------------------------

@@ -266,8 +266,8 @@ bool is_wanted(const Section& section, const std::vector<std::string>& words) {
   });
 }
 
-// An INFO or MEMORY STATS in progress. It needs key counts and a setting from the groups, and
-// replies when the last of those has arrived.
+// An INFO or MEMORY STATS command in progress. It queries the Raft groups for the key counts and
+// the eviction policy, and replies when all responses have arrived.
 struct Info {
   Place place;
   Facts facts;

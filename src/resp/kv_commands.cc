@@ -2,9 +2,9 @@
 // The KV.* commands, which Redis does not have.
 //
 // Inside a MULTI, commands such as KV.PUT run like any data command (redis/plain/kv.cc). Outside a
-// MULTI, the handlers here send them directly instead of batching them in a Pipeline. That lets
-// writes with ONCE run concurrently, lets a batch span several groups, and lets a read report the
-// staleness of its replica.
+// MULTI, the handlers here send each command separately, bypassing the connection's Pipeline. As a
+// result, writes with an idempotency key (ONCE) can run concurrently, a multi-key command can span
+// several groups, and a read can report the staleness of its replica.
 #include <array>
 #include <memory>
 #include <optional>
@@ -191,8 +191,9 @@ kv::Lifetime lifetime_from(const redis::Ttl& ttl) {
 
 // ---- one group ----------------------------------------------------------------------------------
 
-// A KV.* command that was sent to its group. It owns copies of the command and the fence, so that
-// the command can be sent again with the other RESP version (see may_have_other_protocol()).
+// A KV.* command that is waiting for its group's response. The struct owns copies of the command
+// and the fence, because it may have to be resent. That happens if a client retries a command after
+// switching between RESP2 and RESP3 (see may_have_other_protocol()).
 struct KeyedRun {
   Place place;
   GroupId group;
@@ -315,10 +316,10 @@ using SendBatch = void (kv::Api::*)(const Verb&, const kv::WriteOptions&, verb::
 template <class Verb>
 Taken send_batch(Client& client, const KeyedCommand& command, const Verb& batch,
                  SendBatch<Verb> send) {
-  // CLIENT TRACKING with NOLOOP needs the revisions of the client's writes, and only a kv::Run
-  // reports them. So the batch is sent as a Run, which has two restrictions. Its keys must be in
-  // one group. And it cannot use ONCE: a retry on a connection without NOLOOP would be encoded
-  // differently, so the group would not recognize it.
+  // CLIENT TRACKING with NOLOOP recognizes the client's own writes by their revisions. Only a
+  // kv::Run request reports revisions, so send the batch as a Run. All keys must then be in one
+  // group. An idempotency key (ONCE) is not allowed: a retry on a connection without NOLOOP would
+  // not be sent as a Run, so the group would not recognize it as the same request.
   const Tracker* const tracker = client.context().tracking.find(client.connection().id());
   if (tracker != nullptr && tracker->options().is_noloop) {
     if (Route route; !client.write_options().key.none() ||
@@ -388,8 +389,8 @@ Taken check_and_send(Client& client, Arguments arguments) {
   for (const redis::KeyUse& use : command.uses) {
     command.keys.push_back(use.key);
   }
-  // A read after FENCE must go through the Raft log, because it records the fencing token in the
-  // group's state.
+  // A read with a fencing token (FENCE) must go through the Raft log, because the group has to
+  // record the token in its replicated state.
   if (!command.row.may_change() && !client.write_options().fence.none()) {
     return send_as_run(client, command);
   }
@@ -424,8 +425,8 @@ void start_use(Client& client, Arguments arguments, Ticket ticket) {
 // ---- KV.SCAN and KV.FIND ------------------------------------------------------------------------
 
 constexpr uint64_t kCountDefault = 100;
-// The size at which a page of results ends. A page's last item may go beyond this size, so it is
-// only half of the hard limit, which leaves room for that item.
+// A page of results ends once it has reached this size. The size is half of the hard limit, to
+// leave room for the item that crosses it.
 constexpr uint64_t kKvPageBytesMax = limits::kScanBytesMax / 2;
 
 // Returns the reply size to reserve for a scan. A page with values may have megabytes, so this

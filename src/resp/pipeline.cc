@@ -52,8 +52,8 @@ void Batch::add(const redis::Command& command, Arguments arguments) {
 // ---- batching -----------------------------------------------------------------------------------
 
 bool Pipeline::has_room(const redis::Command& command, Arguments arguments, uint16_t slot) const {
-  // Do not batch while memory is short. A SET that shrinks a value is then still accepted, but only
-  // if it is sent alone.
+  // While memory is short, send each command alone. The node still accepts a SET that shrinks a
+  // value, but would reject the same SET in a batch with other commands.
   if (!is_idle() && backend_.is_short_of_memory()) {
     return false;
   }
@@ -64,8 +64,8 @@ bool Pipeline::has_room(const redis::Command& command, Arguments arguments, uint
   for (const std::string_view argument : arguments) {
     bytes += argument.size() + 1;
   }
-  // A script may only use keys in one partition, which the batch's hash slot selects. So a batch
-  // that contains a script only accepts commands with the same slot.
+  // A script may only use the keys of one partition, and the batch has a single hash slot to
+  // identify that partition. So all commands in a batch with a script must have the same slot.
   const bool is_speculative = next_.has_speculative || (command.flags & kSpeculative) != 0;
   return next_.tickets.size() < kRunCommandsMax && bytes <= kRunBytesMax &&
          (!is_speculative || slot == next_.slot);
@@ -145,8 +145,8 @@ bool Pipeline::confirm_rights() {
   return true;
 }
 
-// The Api may call the callback before it returns, and the callback may send the next batch. So the
-// call of the Api must be the last thing that this function does.
+// Sends the batch `sent_` to its group. Handing the batch to the Api must be the last step here,
+// because the completion callback may run synchronously and send the next batch.
 void Pipeline::send() {
   // Backpressure: produce no more replies until the client has read the earlier ones.
   if (!sent_.tickets.empty() && !connection_.is_closed() &&
@@ -280,9 +280,9 @@ void Pipeline::on_answer(const kv::Ran& ran) {
   }
   const bool needs_log = ran.end == kv::Ran::End::kWrites || ran.end == kv::Ran::End::kTooLong;
   if (needs_log && ran.sizes.empty()) {
-    // The read-only query could not complete even the first command, so send the batch again as a
-    // write. If the cause is a read that took too long, request speculative execution. The leader
-    // then runs the read in slices, yielding to other work, and appends nothing to the log.
+    // The read-only query could not complete even the first command, so resend the batch on the
+    // write path. For a read that took too long, also request speculative execution, in which the
+    // leader runs it in time slices. Such a read changes nothing, so it adds no log entry.
     sent_.writes = true;
     sent_.has_speculative = sent_.has_speculative || ran.end == kv::Ran::End::kTooLong;
     return send();
@@ -392,16 +392,16 @@ void Pipeline::end_batch(const Status& status, const kv::Ran& ran) {
   }
 }
 
-// A rejection for overload or lack of memory does not count as unanswered, since the command was
-// not executed. The client must get that error. If its connection were closed, it would just resend
-// the command.
+// Returns true for a transient failure, such as a lost leader, after which the client's connection
+// is closed. Rejections for overload or lack of memory are excluded: the command was not executed,
+// and the client must see the error. After a closed connection, it would just resend the command.
 bool is_unanswered(const Status& status) {
   return row_of(status.code()).retry != Retry::kNo && !is_short_of_memory(status) &&
          status.reason() != Reason::kOverloaded;
 }
 
-// An array or map only has a header with its size, and its elements follow as ordinary values. So
-// the conversion can handle one value after the other, without recursion.
+// Re-encodes `replies` in the RESP version `protocol`. Nested values need no recursion, because an
+// array or map is just a header with a size, followed by its elements as ordinary values.
 std::string convert_replies(std::string_view replies, int protocol) {
   constexpr size_t kVerbatimPrefixBytes = 4;  // "txt:"
   std::string out;

@@ -1,16 +1,22 @@
 // SPDX-License-Identifier: Apache-2.0
 // Pipeline: sends the data commands of one connection to one group, in order.
 //
-// At most one kv::Run is in flight. The commands that arrive meanwhile are batched into the next
-// Run, so they keep their order even if the leader changes.
+// Commands are sent in batches, each as one kv::Run request. At most one Run is in flight, so the
+// commands keep their order even if the leader changes. Commands that arrive meanwhile go into the
+// next Run.
 //
 //            flush(), start()              safe failure, replies remain, or slow reader
 //   kIdle  ------------------>  kSent  ------------------------------------------------>  kPaused
 //          <------------------         <------------------------------------------------
 //          answered, or failed                               timer
 //
-// A Run that only reads is sent as a query. If it turns out to need a write or to take long, it is
-// sent again through the log. A Run that was certainly not executed is retried for ten seconds.
+// A pipeline pauses before it retries a batch that was not executed ("safe failure"), before it
+// continues a partly answered batch ("replies remain"), and until the client has read its earlier
+// replies ("slow reader").
+//
+// A read-only batch bypasses the Raft log. If the batch turns out to need a write or to take long,
+// it is sent again through the log. A batch that was certainly not executed is retried for ten
+// seconds.
 //
 // The loss of a leader is never reported as an error to an ordinary Redis client, because the
 // workers of many job frameworks exit on any error. If the outcome stays unknown, the connection is
@@ -45,17 +51,18 @@ struct Batch {
   bool writes = false;  // true if it must go through the log, not as a query
   bool has_speculative = false;
   bool is_put = false;  // its last command is a SET without options
-  // If the batch was collected by Pipeline::add(), this has the reply slot of each command.
+  // One ticket per command, which identifies its place among the connection's replies. Set only for
+  // a batch that Pipeline::add() has collected.
   std::vector<Ticket> tickets = {};
   Instant permitted_at = {};  // Scope::checked_at() when the first of these commands was accepted
-  // If the batch was passed to Pipeline::start(), this callback receives the result instead. It
-  // must own the data that `run` and `options` point to.
+  // Receives the result of a batch that was passed to Pipeline::start(). The callback must own the
+  // data that `run` and `options` point to.
   Done done = {};
   kv::Run run = {};  // the caller sets the kind, the conditions and the pop id
   kv::WriteOptions options = {};
   state::ReadMode mode = {};
-  // Normally, a query that turns out to need a write is sent again as a write. If this flag is set,
-  // it is not, and `done` gets a result with End::kWrites.
+  // Controls what happens if a read-only batch turns out to need a write. If false, the batch is
+  // sent again as a write. If true, `done` gets a result with End::kWrites.
   bool is_probe = false;
 };
 
@@ -70,8 +77,8 @@ class Pipeline {
   // Sends the commands that add() has collected, unless a batch is still in flight. Returns true if
   // it has sent them.
   bool flush();
-  // Sends a complete batch without merging it with other commands. If another batch is in flight,
-  // this one waits for it.
+  // Sends `batch` without merging it with other commands. If the pipeline is busy, `batch` is
+  // queued.
   void start(Batch batch);
 
   [[nodiscard]] bool has_room(const redis::Command& command, Arguments arguments,
@@ -117,16 +124,16 @@ class Pipeline {
 // because there was no leader. The request may or may not have been executed.
 [[nodiscard]] bool is_unanswered(const Status& status);
 
-// True if a retry with ONCE may have failed only because the first attempt used the other RESP
-// version (2 or 3). The group stores the encoded reply, so the version is part of the request, and
-// such a retry looks like a different request that reuses the id. The caller must then repeat the
-// request with the other version, and convert the reply.
+// Returns true if a retry with an idempotency key (ONCE) may have failed only because the client
+// has switched between RESP2 and RESP3 since its first attempt. The RESP version is part of the
+// request, so the group sees a different request with the same key, and rejects it. The caller must
+// then resend the request with the other RESP version, and convert the reply.
 [[nodiscard]] inline bool may_have_other_protocol(const kv::WriteOptions& options,
                                                   const Status& status) {
   return !options.key.none() && status.code() == Code::kInvalidArgument;
 }
-// Converts complete replies to the RESP version `protocol`. The nesting stays the same, and a RESP2
-// array does not become a RESP3 map, because nothing marks it as one.
+// Converts complete replies to the RESP version `protocol`. The nesting stays the same. A RESP2
+// array never becomes a RESP3 map, because RESP2 does not say which arrays represent maps.
 [[nodiscard]] std::string convert_replies(std::string_view replies, int protocol);
 
 }  // namespace quorate::resp

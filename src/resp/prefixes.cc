@@ -33,9 +33,9 @@ bool may_follow_fence(const Row& row) {
          (is_on_keys(row) && (row.flags & kWrite) != 0);
 }
 
-// ONCE id [AGE ms] command: the cluster recognises a repetition by the id, and returns the first
-// reply again. AGE is the time since the command was first sent. If the id may have been forgotten
-// since then, the command fails instead of running twice.
+// ONCE id [AGE ms] command: runs the command at most once. A retry with the same id gets the first
+// reply again. AGE is the time since the first attempt. The cluster keeps ids for a limited time,
+// so a retry fails if it is so old that its id may have been discarded.
 Session::Taken run_once(Client& client, Arguments arguments) {
   const std::string_view id = arguments[1];
   Arguments command = arguments.subspan(2);
@@ -64,8 +64,8 @@ Session::Taken run_once(Client& client, Arguments arguments) {
   options.once =
       state::scoped_key({caller == nullptr ? std::string_view() : caller->name(), entry->name}, id);
   if (has_age) {
-    // Add the request timeout to the age, because the command may wait at this node for that long
-    // before it is applied.
+    // AGE is the time since the client's first attempt. Add the request timeout to it, because the
+    // command may wait at this node for that long before it is applied.
     const auto since = static_cast<int64_t>(std::min(age, kOnceAgeMillisMax));
     options.once =
         state::repeated(options.once, Duration::millis(since) + state::Command().timeout);

@@ -191,8 +191,8 @@ std::string position_of(kv::KeyspaceId keyspace, GroupId group, std::string_view
   return position;
 }
 
-// Changes the plan so that it continues at a position from position_of(). Returns false if the
-// position is empty, belongs to another keyspace, or lies after its last group.
+// Makes `plan` resume a scan at `position`, which comes from position_of(). Returns false if the
+// position is empty, belongs to another keyspace, or lies beyond the plan's last Raft group.
 bool resume_at(std::string_view position, KeyScan::Plan& plan) {
   Reader reader(position);
   const auto keyspace = reader.id<kv::KeyspaceId>();
@@ -212,9 +212,9 @@ struct ScanCall {
   KeyList found = {};
   std::string position = {};  // for the next call; empty if the scan is complete
 
-  // Collects the matching keys of a page, and returns true if the call should read another page. A
-  // page is always used completely, so a reply may have a few more keys than COUNT. It has fewer if
-  // the keys are long, so that it stays below the size limit of a reply.
+  // Collects the matching keys of a page, and returns true if this SCAN should read another page.
+  // Pages are never split, so the reply may have a few more keys than COUNT. If the keys are long,
+  // the SCAN stops before COUNT to keep the reply below its size limit.
   bool on_page(GroupId group, const kv::Page& page) {
     keys_left -= std::min<uint64_t>(keys_left, page.items.size());
     for (const kv::Item& item : page.items) {
@@ -338,8 +338,8 @@ std::optional<uint16_t> parse_slot(std::string_view text) {
   return static_cast<uint16_t>(slot);
 }
 
-// Keys are not indexed by slot, so this scans the whole group. Returning false from `visit` stops
-// it.
+// Calls `visit` for each key in the hash slot, until `visit` returns false. Keys are not indexed by
+// slot, so this function scans the slot's whole group.
 void scan_slot(const Place& place, uint16_t slot, UniqueFunction<bool(std::string_view key)> visit,
                KeyScan::WriteReply write_reply) {
   const kv::KeyspaceId keyspace = place.client().keyspace();

@@ -10,7 +10,8 @@ namespace {
 
 constexpr Duration kRecheckInterval = Duration::seconds(1);
 
-// Returns the identity of a client that has not logged in. A null Caller would have all rights.
+// Returns the identity of a client that has not logged in: a Caller without grants. A null pointer
+// cannot be used for this, because null stands for a caller with all rights.
 const CallerRef& anonymous_caller() {
   static const CallerRef kCaller = std::make_shared<const Caller>("", std::vector<Caller::Grant>());
   return kCaller;

@@ -10,8 +10,8 @@
 //             <------------------------------------
 //                      the Gate has answered
 //
-// The name of the keyspace is also resolved again each second, because a keyspace that was dropped
-// and created again has another id.
+// The keyspace's id is looked up by name again once a second, because dropping and recreating a
+// keyspace changes its id.
 #pragma once
 
 #include <string>
@@ -34,12 +34,12 @@ class Scope {
   void reset();
 
   // ---- the user ---------------------------------------------------------------------------------
-  // Checks the credentials, makes their user the connection's user, and switches to that user's
-  // home keyspace. Nothing changes if the credentials are invalid, or if that keyspace does not
-  // exist. REQUIRES: access control is on.
+  // Logs the connection in with these credentials, and switches to the user's home keyspace.
+  // Nothing changes if the credentials are invalid, or if that keyspace does not exist. REQUIRES:
+  // access control is on.
   void log_in(const listener::Credentials& credentials, Done done);
-  // Checks the credentials again if the last check is more than a second old. The check may finish
-  // later, for example if the password has changed; is_checking() is true until then.
+  // Checks the credentials again if the last check is more than a second old. The check may be
+  // asynchronous, for example if the password has changed. is_checking() is true while it runs.
   void recheck(Instant now);
   // Calls `then` as soon as the rights are up to date, which is usually at once.
   void when_current(UniqueFunction<void()> then);
@@ -60,10 +60,10 @@ class Scope {
   void audit(std::string_view action, std::string_view outcome) const;
 
   // ---- the keyspace -----------------------------------------------------------------------------
-  // Switches the connection to the keyspace with this name. Nothing changes if it does not exist.
+  // Switches the connection to the named keyspace. Nothing changes if there is no such keyspace.
   void use(const std::string& keyspace, Done done);
-  // Looks the keyspace's name up again if the last lookup is more than a second old, to notice that
-  // it was dropped or recreated.
+  // Detects a dropped or recreated keyspace: looks up the keyspace's id again if the last lookup is
+  // more than a second old.
   void refresh_keyspace() {
     if (!keyspace_name_.empty()) {
       resolve_again();
@@ -94,7 +94,7 @@ class Scope {
   listener::Credentials credentials_;
   bool has_home_ = false;  // the user has a home keyspace other than the default one
   Instant checked_at_;
-  // Counts logins and resets. The result of a check is ignored if this has changed since it began.
+  // Counts logins and resets, so that recheck() can discard a result for an earlier login.
   uint64_t logins_ = 0;
   std::vector<UniqueFunction<void()>> waiting_for_check_;
 

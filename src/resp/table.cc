@@ -25,8 +25,8 @@ Routing routing_of(const redis::Command& command) {
   if ((command.flags & kBlocking) != 0) {
     return Routing::kBlocking;
   }
-  // PUBLISH is also tried as a local read, because it writes nothing unless the channel has a
-  // subscriber.
+  // Commands that neither write nor run Lua are first tried as local reads. That includes PUBLISH,
+  // which writes nothing unless the channel has a subscriber.
   return (command.flags & (kWrite | kRunsLua)) == 0 ? Routing::kLocalRead : Routing::kPipeline;
 }
 
@@ -75,9 +75,9 @@ Table::Table(Families families, Metrics* metrics, bool has_data_commands) : metr
             [](const Entry* left, const Entry* right) { return left->name < right->name; });
 }
 
-// Adds a command of the state machine to the table. If the table already has a handler of that
-// name, the handler stays. Subcommands are merged: MEMORY STATS has a handler, for example, whereas
-// MEMORY USAGE runs in the state machine.
+// Registers a command that runs in the state machine. The table may already have a command of that
+// name that the connection runs itself. That entry is then kept, and gains the subcommands that it
+// lacks. For example, the connection runs MEMORY STATS, and the state machine runs MEMORY USAGE.
 void Table::add_data_command(const redis::Command& command) {
   Entry* entry = find(command.name);
   if (entry == nullptr) {

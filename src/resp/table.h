@@ -33,9 +33,9 @@ class Table {
 
   using Families = std::span<const std::span<const Row>>;
 
-  // Builds the table from the commands in `families`, which have handlers, and optionally from all
-  // data commands of the state machine. `metrics` may be null. REQUIRES: no name is in two
-  // families.
+  // Builds the table. `families` lists the commands that have a handler function. If
+  // `has_data_commands` is true, the commands that the state machine runs are added too. `metrics`
+  // may be null. REQUIRES: no name is in two families.
   Table(Families families, Metrics* metrics, bool has_data_commands = true);
   Table(const Table&) = delete;
   Table& operator=(const Table&) = delete;

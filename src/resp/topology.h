@@ -47,7 +47,8 @@ struct ClusterView {
     }
     return nullptr;
   }
-  // True if this node can reach a majority of the group's replicas, or a leader on another node.
+  // True if this node can reach a majority of the group's replicas. If another node leads the
+  // group, reaching that leader is enough.
   [[nodiscard]] bool reaches_majority(const SlotsView& group) const {
     const auto is_alive = [this](NodeId id) { return node(id) != nullptr && node(id)->alive; };
     const auto alive = static_cast<size_t>(std::ranges::count_if(group.others, is_alive));
@@ -80,8 +81,8 @@ class Topology {
   virtual void pause_others(Duration, bool /*holds_reads*/, UniqueFunction<void(bool)> done) {
     done(true);
   }
-  // Calls interrupt_for_peer() on another node. `done` gets no count if that node has not confirmed
-  // the command.
+  // Runs a CLIENT KILL or CLIENT UNBLOCK on another node. `done` gets the number of affected
+  // clients, or nothing if that node has not confirmed the command.
   virtual void interrupt_clients(NodeId, std::string_view /*command*/,
                                  UniqueFunction<void(std::optional<uint64_t> count)> done) {
     done(std::nullopt);

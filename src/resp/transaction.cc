@@ -29,8 +29,8 @@ constexpr char kTransactionsBusy[] =
 
 Transaction::Contents& Transaction::contents() {
   if (contents_ == nullptr) {
-    // A moved-from ByteShare still refers to its memory budget, so the next transaction can use
-    // share_ again.
+    // It is safe to move from share_ once per transaction: a moved-from ByteShare still refers to
+    // its memory budget.
     contents_ = std::make_unique<Contents>(std::move(share_));
   }
   return *contents_;
@@ -103,17 +103,18 @@ namespace {
 
 // ---- EXEC ---------------------------------------------------------------------------------------
 
-// An EXEC in flight. The group runs the data commands, and the connection runs the others, such as
-// INFO. So the reply is assembled from several slots (`parts`): one for each command that the
-// connection runs, and one for each stretch of data commands before, between and after those.
+// An EXEC in flight. The Raft group runs the data commands, and the connection runs the others,
+// such as INFO. The reply is therefore assembled from several slots (`parts`), which alternate
+// between the two kinds. For example, SET, GET, INFO, GET uses three: [SET, GET], [INFO], [GET].
 struct Exec {
   Client& client;
   std::unique_ptr<Transaction::Contents> contents;
   std::vector<Ticket> parts;
 };
 
-// Checks the queued data commands again, since rights may have changed, and adds them and the
-// watched keys to `batch`. Returns an error text, or an empty string.
+// Adds the queued data commands and the watched keys to `batch`. Each command is checked again,
+// because the client's rights may have changed since the command was queued. Returns an error text,
+// or an empty string on success.
 std::string plan_exec(const Exec& exec, Batch& batch, Route& route) {
   Client& client = exec.client;
   for (const Transaction::Queued& queued : exec.contents->commands) {
@@ -136,9 +137,9 @@ std::string plan_exec(const Exec& exec, Batch& batch, Route& route) {
     }
     batch.run.watched.push_back(
         {watched.db, watched.key, watched.modified, watched.ends, watched.since});
-    // A key that did not exist at WATCH may have been created and deleted since. Only the leader's
-    // change history shows that. So the transaction must run speculatively on the leader, which is
-    // the only mode that may read the history.
+    // A key that was missing at WATCH may since have been created and deleted again. Only the
+    // leader's change history reveals that. So the leader must execute this transaction before
+    // logging it (speculative execution), which is the only time that the history may be read.
     batch.has_speculative = batch.has_speculative || watched.modified.none();
   }
   batch.slot = route.slot;
@@ -170,8 +171,9 @@ void write_exec(const Exec& exec, const kv::Ran& ran) {
     size_t bytes = 0;
     for (; next != all.end() && next->is_in_machine; ++next) {
       const std::string_view one = replies.substr(bytes, size != ran.sizes.end() ? *size++ : 0);
-      // Count the errors inside the reply of EXEC. The connection only notices an error at the very
-      // start of a reply slot, so all others are reported here.
+      // Count the error, unless it is at the very start of a reply slot, where the connection
+      // counts it automatically. An error in the first slot is never at the start, because the
+      // array header precedes it.
       if (one.starts_with('-') && (bytes > 0 || part == exec.parts.begin())) {
         client.on_error(next->entry->name, one.substr(1));
       }
@@ -304,8 +306,9 @@ void watch_missing_keys(const Place& place, GroupId group, std::vector<Transacti
       });
 }
 
-// WATCH only replies after it has read the keys' revisions. The client reads the values next, and a
-// change after that read must make EXEC fail.
+// WATCH must record the keys' revisions before it replies. If it replied first, the client could
+// GET a key, and another client could change the key before its revision is recorded. EXEC would
+// then miss that change.
 void start_watch(Client& client, Arguments arguments, Ticket ticket) {
   const Place place = place_of(client, ticket);
   const Arguments keys = arguments.subspan(1);
@@ -354,8 +357,8 @@ void run_discard(Client& client, Arguments, Reply& reply) {
   reply.ok();
 }
 
-// Inside a MULTI, UNWATCH is queued like any other command. So this only runs when no transaction
-// is open, as unwatch() requires.
+// Transaction::unwatch() must not be called between MULTI and EXEC. This handler never runs then,
+// because an UNWATCH after MULTI is only queued.
 void run_unwatch(Client& client, Arguments, Reply& reply) {
   client.transaction().unwatch();
   reply.ok();

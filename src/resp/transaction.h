@@ -64,7 +64,7 @@ class Transaction {
       state_ = State::kAborted;
     }
   }
-  // These return an error text, or an empty string. After an error, nothing has changed.
+  // queue() and watch() return an error message, or "" on success. A failed call changes nothing.
   [[nodiscard]] std::string_view queue(Table::Entry& entry, Arguments arguments,
                                        bool is_in_machine);
   [[nodiscard]] std::string_view watch(std::span<const Watched> keys);
@@ -81,8 +81,8 @@ class Transaction {
  private:
   Contents& contents();
 
-  // An empty share of the node's memory budget. It only serves to create the share of each new
-  // transaction.
+  // A handle to the node's memory budget. No bytes are charged to this handle: each transaction
+  // creates its own ByteShare from it.
   listener::ByteShare share_;
   State state_ = State::kNone;
   std::unique_ptr<Contents> contents_;  // null while nothing is queued or watched

@@ -25,10 +25,10 @@ class TxnWords {
   // Returns an error text, or an empty string.
   [[nodiscard]] std::string read(Arguments words);
 
-  // The commands of both branches, and a GET for each comparison. The caller uses them to check the
-  // client's rights and to find the group of the keys.
+  // The commands after THEN and ELSE, and a GET for each IF comparison. The caller uses them to
+  // check the client's permissions and to find the Raft group that holds the keys.
   [[nodiscard]] const std::vector<Step>& steps() const { return steps_; }
-  // The views in the Run are valid as long as this object exists.
+  // Returns the parsed transaction. The result points into this object and must not outlive it.
   [[nodiscard]] kv::Run run() const;
   static void write(const kv::Ran& ran, Reply& reply);
 

@@ -158,10 +158,10 @@ Row row_of(const VerbCommand& command) {
   if ((verb.may_wait || verb.administers()) && verb.can_be_fenced) {
     flags |= kFencedToo;
   }
-  // A connection's writes normally overlap, and are ordered by the hash slot of the object's name.
-  // Two kinds must run one at a time instead. A write that is routed by a scope, such as a lock
-  // domain, is not ordered by that hash slot. A change of settings takes several steps, and can
-  // affect where the next command is sent.
+  // A connection's writes normally run concurrently, and only those to the same hash slot stay in
+  // order. That is not enough for two kinds of writes, which therefore run one at a time:
+  // - Writes that are routed by a scope, such as a lock domain, and not by the object's hash slot.
+  // - Changes of settings, which take several steps and can affect the next command's route.
   const bool is_slow_write =
       !verb.is_query && (verb.is_ordered_by_scope || verb.administers() || verb.destroys());
   const bool is_alone = verb.is_query || verb.may_wait || is_slow_write;

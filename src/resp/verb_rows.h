@@ -17,16 +17,18 @@
 
 namespace quorate::resp {
 
-// Generates the command table rows for the services. `exceptions` lists the hand-written commands,
-// for which no row is generated. The rows refer to memory that is never freed, so call this only
-// once.
+// Generates the entries (rows) of the Redis command table for the services' requests. `exceptions`
+// lists the hand-written commands, for which no row is generated. Call this function only once,
+// because it allocates memory that is never freed.
 [[nodiscard]] std::vector<Row> verb_rows(std::span<const verb::ServiceInfo> services,
                                          Table::Families exceptions);
 
-// Returns the caller, and the options that ONCE and FENCE have set for the current command.
+// Returns the options for the client's current command: the caller's identity, the idempotency key
+// (set with ONCE), and the fencing token (set with FENCE).
 [[nodiscard]] verb::CallOptions call_options(const Client& client);
-// Reserves the reply slot for a write to the object `name`, such as a queue. The write is ordered
-// like a write to a key of that name. Returns nullopt if it must wait for earlier commands.
+// Reserves the reply slot for a write to the object `name`, such as a queue. Within the client's
+// pipeline, the write is ordered as if it wrote a Redis key called `name`. Returns nullopt if the
+// write must wait for the client's earlier commands.
 [[nodiscard]] std::optional<Ticket> begin_write_of(Client& client, std::string_view name);
 
 }  // namespace quorate::resp

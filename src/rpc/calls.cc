@@ -67,7 +67,7 @@ void Calls::call(NodeId peer, std::string_view request, Duration timeout, Done d
     return refuse(std::move(done), Code::kTooLarge, "the request does not fit into a frame");
   }
   if (pending_.size() >= limits::kCallsMax) {
-    return refuse(std::move(done), Code::kResourceExhausted, "too many calls to other nodes");
+    return refuse(std::move(done), Code::kResourceExhausted, "too many pending calls to peers");
   }
   const Key key{peer, next_id_++};
   const uint64_t frame = outbox_.add(peer, GroupId(), ItemKind::kRequest, [&](std::string& out) {
@@ -80,8 +80,8 @@ void Calls::call(NodeId peer, std::string_view request, Duration timeout, Done d
     end(key, Status(Code::kUnknownOutcome, "no response in time"), {});
   });
   pending_.emplace(key, Pending{frame, timer, std::move(done)});
-  // If the request filled its frame, add() has already tried to send that frame. If it was dropped,
-  // on_drop() ran before this call was in pending_, so the call must be failed here.
+  // If the request filled its frame, add() has already tried to send the frame. If sending failed,
+  // on_drop() missed this call, which was not yet in pending_. So fail the call here.
   if (dropped_peer_ == peer && dropped_frame_ == frame) {
     end_unsent(peer, frame);
   }
@@ -116,10 +116,10 @@ void Calls::on_request(NodeId from, std::string_view bytes) {
   handler_(from, in.rest(), Answer(this, from, id));
 }
 
-// Returns the peer's deduplication state, and creates it if necessary. If the map is full, it is
-// simply cleared: a node is never connected to that many peers at once, so most entries are stale.
-// Connected peers lose their state too, but that only matters if the network duplicates a frame at
-// that very instant.
+// Returns the record of request ids seen from `peer`, which detects duplicates, and creates it if
+// necessary. A full map is simply cleared, because most of its records then belong to peers that
+// are gone. The records of connected peers are lost too, but that only matters if the network
+// duplicates a frame at that very instant.
 Served& Calls::served_of(NodeId peer) {
   if (served_.size() >= limits::kPeersMax && !served_.contains(peer)) {
     served_.clear();
@@ -191,8 +191,8 @@ void Calls::on_drop(NodeId peer, uint64_t frame) {
   end_unsent(peer, frame);
 }
 
-// Fails the calls whose requests were in a frame that could not be sent. That frame is the newest,
-// so the search goes backwards from the last call to the peer.
+// Fails the calls whose requests were in `frame`, which could not be sent. These are the most
+// recent calls to `peer`, so the loop walks backwards through the peer's pending calls.
 void Calls::end_unsent(NodeId peer, uint64_t frame) {
   std::vector<Done> unsent;
   auto last = pending_.upper_bound(Key{peer, UINT64_MAX});

@@ -35,8 +35,8 @@
 
 namespace quorate::rpc {
 
-// Served: deduplicates the requests of one peer, in case the network delivers a frame twice. Raft
-// tolerates a duplicated message, but a command without a session does not.
+// Served: deduplicates the requests of one peer, in case the network delivers a frame twice.
+// Duplicate Raft messages are harmless, but a command without a client session would run twice.
 //
 // A peer numbers its calls in increasing order, starting at a random id after each restart. The
 // last kWindow ids are remembered, and older ids are rejected. The exception is the first id on a

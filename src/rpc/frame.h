@@ -52,7 +52,7 @@ struct Item {
 void begin_frame(std::string& frame);
 
 // Appends an item's header and returns the offset after it. The caller appends the item's bytes and
-// then passes that offset to end_item(), which fills in their size.
+// then passes that offset to end_item(), which writes the item's size into the header.
 [[nodiscard]] size_t begin_item(std::string& frame, ItemKind kind, GroupId group);
 void end_item(std::string& frame, size_t place);
 
@@ -82,8 +82,9 @@ class FrameReader {
 //   group 7 --add--+--> frame for node 2 --flush--> env::Net
 //   group 9 --add--+
 //
-// A frame is sent early when it reaches limits::kFrameBytesTarget. Frames are best effort: one that
-// the network refuses is dropped and counted, and the drop handler gets its number.
+// A frame is sent early when it reaches limits::kFrameBytesTarget. Delivery is best effort. If the
+// network refuses a frame, the outbox drops the frame, counts the drop, and passes the frame's
+// number to the drop handler.
 //
 // Invariant: no frame exceeds limits::kFrameBytesMax. An item that would make its frame too large
 // moves to a frame of its own. An item that is too large by itself is dropped.
@@ -104,7 +105,8 @@ class Outbox {
   // it must not use the outbox.
   using DropHandler = UniqueFunction<void(NodeId peer, uint64_t frame)>;
 
-  // With kFirst, the frames of this outbox overtake those in the network's send queue.
+  // The send priority of this outbox. With kFirst, its frames are sent before the frames that
+  // already wait in the network's send queue.
   enum class Order : uint8_t { kInTurn, kFirst };
 
   explicit Outbox(env::Net& net, Order order = Order::kInTurn) : net_(net), order_(order) {}

@@ -72,8 +72,8 @@ std::vector<NodeId> Liveness::take_lost(Instant now) {
 namespace {
 
 // Round-trip samples are collected in periods of length kPeriod. The estimate is the smallest
-// sample in the current and the previous period. An estimate below kNoise does not lengthen any
-// timeout.
+// sample in the current and the previous period. Timeouts grow with the estimate, but an estimate
+// below kNoise counts as zero.
 constexpr Duration kPeriod = Duration::seconds(3);
 constexpr Duration kNoise = Duration::millis(5);
 constexpr auto kSpanNanosMax = static_cast<uint64_t>(Duration::seconds(86'400).nanos());

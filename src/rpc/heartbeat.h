@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 // Node-level heartbeats and round-trip measurement. Each pair of nodes exchanges one heartbeat per
-// interval, however many groups they share. Idle ("quiet") groups send no Raft heartbeats and rely
-// on these instead: a follower of a quiet group restarts its election timer when the leader's node
-// falls silent or restarts.
+// interval, however many groups they share. Idle ("quiet") groups send no Raft heartbeats. Their
+// followers restart the election timer when the node-level heartbeats show that the leader's node
+// has fallen silent or restarted.
 //
 //   kHeartbeat item = incarnation u64, level u8, then what the node adds (docs/formats/rpc.md)
 //
@@ -69,15 +69,15 @@ class Liveness {
   std::map<NodeId, Peer> peers_;
 };
 
-// Distances: the round trip to each peer, measured by an item that travels with the heartbeats.
+// Distances: measures the round-trip time to each peer, using timestamps that are sent along with
+// the heartbeats.
 //
 //   kTiming item = sent u64, echoed u64, held varint, pause varint, loyalty varint
 //
-// Node A sends its current time as `sent`. In its next item, node B returns that value as `echoed`,
-// and states in `held` how long ago it received the value. A then computes the round trip as now -
-// echoed - held, which needs no extra message and no synchronized clocks. The minimum of the last
-// few seconds is used, so that a busy or suspended peer does not look distant. For `pause` and
-// `loyalty`, see Habits.
+// Node A sends its current time as `sent`. In its next item, node B returns that time as `echoed`,
+// and sets `held` to the time since A's item arrived. The round trip is `now - echoed - held` on
+// A's clock, so the clocks need not be synchronized. The minimum of the last few seconds is used,
+// so that a busy or suspended peer does not look distant. For `pause` and `loyalty`, see Habits.
 //
 // The class does no I/O and reads no clock: the caller passes the time.
 
@@ -101,8 +101,9 @@ class Distances {
 
   // Returns the minimum recent round-trip time to the peer, or nothing if none has been measured.
   [[nodiscard]] std::optional<Duration> measured(NodeId peer) const;
-  // Returns the round trip to which timeouts should be adapted. Unlike measured(), it ignores small
-  // changes, is capped at kFollowedMax, and is zero below 5 ms, as within a data center.
+  // Returns the round-trip time from which the peer's timeouts are computed. The value tracks
+  // measured(), but ignores small changes and is capped at kFollowedMax. Round trips below 5 ms, as
+  // within a data center, count as zero.
   [[nodiscard]] Duration followed(NodeId peer) const;
   [[nodiscard]] Duration farthest() const { return farthest_; }
   [[nodiscard]] std::optional<Habits> habits(NodeId peer) const;
@@ -120,8 +121,8 @@ class Distances {
     Duration followed;
   };
 
-  // Records one round-trip measurement. Returns true if it changes the value on which timeouts are
-  // based (`peer.followed`).
+  // Records one round-trip measurement. Returns true if `peer.followed`, the round-trip time from
+  // which timeouts are computed, has changed as a result.
   [[nodiscard]] static bool add_sample(Peer& peer, Duration sample, Instant now);
 
   std::map<NodeId, Peer> peers_;

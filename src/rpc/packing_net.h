@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 // PackingNet: a Net that compresses large frames to some peers, to save traffic between zones.
 //
-// A compressed frame is one zstd frame, whose first byte differs from that of an ordinary frame.
-// Every node reads both kinds, so no negotiation is needed.
+// A compressed frame is plain zstd data, and the receiver recognizes it by its first byte. Every
+// node accepts both compressed and uncompressed frames, so no negotiation is needed.
 #pragma once
 
 #include <cstdint>
@@ -17,7 +17,8 @@ namespace quorate::rpc {
 
 class PackingNet final : public env::Net, private env::NetHandler {
  public:
-  // Smaller frames are not compressed: it would save little, and a client usually waits for them.
+  // Frames below this size are not compressed. That would save few bytes, and would usually add
+  // latency to a client's request.
   static constexpr size_t kPackedBytesMin = 4096;
 
   // `net` must outlive this object. `packs` is called for each large frame, and returns true if

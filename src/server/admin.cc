@@ -80,8 +80,8 @@ constexpr Duration kTransferTimeout = Duration::seconds(2);
 // How long to wait for a peer to confirm that it is ready, in addition to the round-trip time. It
 // must be short, because clients wait only a second for the status when they discover the nodes.
 constexpr Duration kConfirmTimeout = Duration::millis(500);
-// An empty data directory may mean that the node has lost its data, but is normal for a node that
-// is joining. So the node only warns of it if the cluster map has not arrived after this time.
+// How long a node with an empty data directory waits for the cluster map before it warns of
+// possible data loss. An empty directory is normal while a new node is joining.
 constexpr Duration kJoinGrace = Duration::seconds(10);
 constexpr char kNoResponse[] = "it does not respond";
 
@@ -347,8 +347,8 @@ void NodeAdmin::confirm_status(UniqueFunction<void(const http::ClusterStatus&)> 
       continue;
     }
     ++all->awaited;
-    // view_->of() is not null here, because a peer only counts as ready if this node has a report
-    // (sample) from it.
+    // view_->of() returns the peer's latest status report. It is not null here, because a peer
+    // without a report never counts as ready.
     const SampleQuestion without_events{view_->of(node.id)->started, UINT64_MAX};
     parts_.node.requests().ask(node.id, encode(without_events),
                                kConfirmTimeout + node.round_trip.value_or(Duration()),
@@ -456,10 +456,10 @@ void NodeAdmin::judge_nodes(http::ClusterStatus& status) {
   find_must_run(status);
 }
 
-// Returns true if the node should become unready when this group has no leader. That is not so
-// while a replica is being moved to or from this node: the replica knows no leader for a while, but
-// requests are forwarded and still succeed. It is always so for the meta group, because the node
-// needs that group's cluster map to know any memberships.
+// Returns true if this node must become unready when `group` has no leader. That applies if the
+// cluster map lists this node as a member of the group, or has no member list yet. It always
+// applies to the meta group, which supplies the cluster map. A replica that is being moved to or
+// from this node does not count: it may know no leader, but requests are forwarded and succeed.
 bool NodeAdmin::is_member(const meta::Map& known, GroupId group) const {
   const meta::Group* entry = known.group(group);
   return entry == nullptr || group == meta::kMetaGroup || entry->reported.term.none() ||
@@ -492,7 +492,7 @@ bool NodeAdmin::ready(std::string& why) {
       why += std::exchange(before, ", ") + std::to_string(group.value());
     }
     why +=
-        ": this node had them and the leader does not, because a data directory was replaced by an "
+        ": this node had writes that the leader lacks. Either a data directory was replaced by an "
         "older copy, or a power cut lost unsynced data; this node replaces its state with the "
         "leader's";
     return false;
@@ -514,8 +514,8 @@ bool NodeAdmin::ready(std::string& why) {
   if (serves(why)) {
     return true;
   }
-  // If the peers reject this node because another process uses its number, report that instead. It
-  // is probably the cause of the problem that serves() found.
+  // A duplicate node number is the likely cause of any problem that serves() found. So if another
+  // process uses this node's number, report the duplicate as the reason.
   if (const std::string other = parts_.net.other_process(); !other.empty()) {
     why = "node " + std::to_string(parts_.config.node) +
           " is already running as another process at " + other +
@@ -578,9 +578,9 @@ bool NodeAdmin::is_level(const meta::Map& known, std::string& why) {
     catch_up_.doubt(parts_.node.group_ids(), now);
   }
   size_t lacking = 0;
-  // Count the replicas that are missing here or have lost data, but stop doing so once the count
-  // has reached zero. A replica that is missing after that is being moved here by rebalancing. That
-  // is no risk, because its group keeps all its voters on other nodes during the move.
+  // Count the replicas that are missing here or have lost data. This check stops for good once the
+  // count is zero. From then on, a replica is missing only while rebalancing moves it here. That is
+  // safe, because its group keeps all its voters on other nodes during the move.
   for (uint32_t number = 0; !is_rebuilt_ && number < known.groups.size(); ++number) {
     const node::Group* const here = parts_.node.group(GroupId(number));
     const bool is_named = meta::names(known.groups[number].reported.members, parts_.node.id());
@@ -597,7 +597,7 @@ bool NodeAdmin::is_level(const meta::Map& known, std::string& why) {
     why = "this node is still receiving the data of " + std::to_string(lacking) + " of its " +
           std::to_string(std::max(lacking, parts_.node.group_ids().size())) + " groups (" +
           std::to_string(parts_.net.counters().bytes_received >> 20) +
-          " MiB since its start); do not stop another node";
+          " MiB received since startup); do not stop another node";
   }
   return false;
 }
@@ -674,7 +674,7 @@ void NodeAdmin::set_leader_zones(std::vector<std::string> zones, Done done) {
 
 namespace {
 
-// A follower that lags under load has this long to catch up before the node becomes unready.
+// This node becomes unready if one of its replicas lags and does not catch up within this time.
 constexpr Duration kBehindGrace = Duration::seconds(5);
 
 void collect_net(const os::Net::Counters& net, Metrics& metrics) {
@@ -714,7 +714,7 @@ void NodeAdmin::collect() {
               node.commands_applied);
   set_counter(metrics, "quorate_node_entries_applied_total", "Log entries applied.",
               node.entries_applied);
-  set_counter(metrics, "quorate_node_reads_local_total", "Reads served under a lease or locally.",
+  set_counter(metrics, "quorate_node_reads_local_total", "Reads served without asking a quorum.",
               node.reads_local);
   set_counter(metrics, "quorate_node_reads_by_round_total",
               "Reads that needed a round trip to a quorum.", node.reads_by_round);
@@ -802,15 +802,15 @@ void NodeAdmin::collect_layout() {
             "Round-trip time to the farthest node; 0 within a data center.",
             static_cast<uint64_t>(parts_.node.round_trip().millis()));
   set_gauge(metrics, "quorate_node_lease_too_short",
-            "1 if leases expire before the farthest node can renew them.",
+            "1 if the read lease is too short for the round trip to the farthest node.",
             is_lease_short() ? 1 : 0);
   set_counter(metrics, "quorate_net_saved_bytes_total", "Bytes that compression has saved.",
               parts_.packing.saved_bytes());
 }
 
 void NodeAdmin::update_lag() {
-  // The leaders report the groups in which this node lags. Those reports are about a second old, so
-  // CatchUp checks each of these groups before the lag can make the node unready.
+  // Group leaders report which replicas of this node lag, but the reports are about a second old.
+  // So CatchUp verifies that those replicas still lag before the node becomes unready.
   if (view_ != nullptr) {
     const std::set<GroupId> behind = view_->behind_of(parts_.node.id());
     catch_up_.doubt({behind.begin(), behind.end()}, parts_.clock.now() + kBehindGrace);

@@ -46,8 +46,8 @@ class CatchUp {
   // Starts to check whether the local replicas of these groups have caught up. Replicas that still
   // lag at the time `due` are counted by behind().
   void doubt(const std::vector<GroupId>& groups, Instant due);
-  // Returns the number of local replicas that have not caught up by their deadline. It also asks
-  // the leaders for any target indexes that are still unknown.
+  // Returns the number of local replicas that have not caught up by their deadline. If the log
+  // index that a replica must reach is still unknown, this call requests it from the leader.
   [[nodiscard]] size_t behind(Instant now);
 
  private:
@@ -153,8 +153,8 @@ class NodeAdmin final : public http::Admin {
   Result<Stamp> certificate_end_;
   bool stopping_ = false;
   bool is_rebuilt_ = false;
-  // True once all groups have a leader. It is reset when a group stays leaderless for too long.
-  // Each time that it becomes true, is_level() checks again that the local replicas have caught up.
+  // True once is_level() has started catch_up_ for all local replicas. The flag is reset when a
+  // group has no leader for too long, so that the replicas are checked again after the outage.
   bool has_served_ = false;
   CatchUp catch_up_;
   const ClusterView* view_ = nullptr;
@@ -162,8 +162,8 @@ class NodeAdmin final : public http::Admin {
   Instant links_changed_at_;
   LagWatch lag_;
   std::map<GroupId, Leadership> leaderships_;  // the last known leader of each group
-  // The result of metrics(): the node's metrics, plus series for things that may disappear, such as
-  // a long command. It is rebuilt for each request, so that no stale series remain.
+  // The result of metrics(): the node's permanent metrics, plus temporary series, such as those for
+  // a long-running command. It is rebuilt for each request, so that no stale series remain.
   Metrics shown_;
 };
 

@@ -14,7 +14,7 @@ namespace quorate::server {
 // REQUIRES: `id` is one of all_services().
 [[nodiscard]] const verb::ServiceInfo& info_of(state::ServiceId id);
 
-// Registers a factory for the state machine of each service, and one for the meta group's.
+// Registers the state machine factories of all services and of the meta group.
 void add_all(state::Registry& registry, state::SpillDisk* disk = nullptr);
 
 }  // namespace quorate::server

@@ -42,7 +42,8 @@ namespace {
 
 // Returns a number that identifies the starting point of the monotonic clock, or 0 if that is
 // unknown. Processes with the same number can compare their monotonic times. The number changes at
-// a reboot. It includes the offsets of the time namespace, because a container may have its own.
+// a reboot. It also depends on the clock offsets of the Linux time namespace, because a container's
+// monotonic clock may be shifted from the host's.
 uint64_t boot_number() {
   std::ifstream boot("/proc/sys/kernel/random/boot_id");
   std::ifstream offsets("/proc/self/timens_offsets");
@@ -136,8 +137,9 @@ Result<node::CommandId> command_to_skip(const std::string& file_name) {
   std::istringstream(text) >> group >> dash >> index >> dash >> position;
   const node::CommandId command{GroupId(group), Index(index), position};
   if (command.text() != text) {
-    return Status(Code::kInvalidArgument, "the data directory has a file " + file_name +
-                                              ", whose name must be skip-GROUP-INDEX-POSITION");
+    return Status(Code::kInvalidArgument, "cannot parse the file name " + file_name +
+                                              " in the data directory; the name must have the "
+                                              "form skip-GROUP-INDEX-POSITION");
   }
   return command;
 }
@@ -148,9 +150,9 @@ node::Options node_options(const Config& config) {
   node::Options options;
   options.id = NodeId(config.node);
   options.initial = initial_nodes(config);
-  // Before a single node creates a cluster, it waits for peers to connect, in case it is a member
-  // that has lost its data. Nodes on the loopback interface skip this delay: they are for
-  // experiments, where all data directories are usually deleted together.
+  // A single node waits for peers before it creates a cluster, because it may be a member of an
+  // existing cluster that has lost its disk. A node on a loopback address does not wait: it is part
+  // of a local experiment, in which all data directories are usually deleted together.
   if (!config.raft_advertise.value_or(config.raft_listen).is_loopback()) {
     options.lone_founder_listens = kLoneFounderListens;
   }
@@ -257,8 +259,8 @@ Status Assembly::prepare_crash_guard(node::Options& options) {
   }
   Result<std::unique_ptr<os::MappedFile>> file =
       os::MappedFile::open(config_.data + "/crashes", sizeof(node::CrashFile));
-  // Without this file the node cannot detect a crash loop. Start the node anyway, because it is
-  // still useful, for example to delete data from a full disk.
+  // Without this file the node cannot detect a crash loop. Start anyway: the disk may be full, and
+  // the operator needs a running node to delete data.
   if (!file.ok()) {
     log_.warning("recovery", {{"note", "crash loop detection is off: " + file.status().message()}});
     return Status::success();
@@ -509,8 +511,8 @@ Status Assembly::open_sentinel() {
   return Status::success();
 }
 
-// The periodic housekeeping of the server. It also logs readiness changes, whose exact time a
-// metrics scrape would not show.
+// The periodic housekeeping of the server. This includes logging when the node becomes ready or
+// unready, because metrics are scraped too rarely to show the exact time.
 void Assembly::watch() {
   if (options_.ends_by_itself && !failure().ok()) {
     loop_->stop();  // the caller of run() reports the failure
@@ -564,13 +566,13 @@ void Assembly::watch() {
   loop_->start(now + kWatchInterval, [this] { watch(); });
 }
 
-// Logs changes of readiness. While the node has not been ready yet, as during startup, a reason is
-// logged only if the node stays unready for kUnreadyTimeout.
+// Logs when the node becomes ready or unready. `why` is the reason for being unready. If the node
+// is starting or was already unready, a new reason is logged only after kUnreadyTimeout.
 void Assembly::tell_ready(bool ready, const std::string& why) {
   const Instant now = clock_.now();
-  // The reason may contain a progress number that changes at every call. If each change restarted
-  // the kUnreadyTimeout wait, nothing would ever be logged. So a change is ignored until the
-  // previous reason has been logged.
+  // `why` may contain a progress number that changes at every call. If each change restarted the
+  // kUnreadyTimeout wait, nothing would ever be logged. So while the node stays unready, the wait
+  // restarts only after a warning has been logged.
   const bool is_same = why == why_ || (!ready && !why_.empty() && !is_told_);
   if (!is_same) {
     why_ = why;
@@ -605,7 +607,7 @@ void Assembly::tell_refusals(Instant now) {
                 {"of_two_processes", net.refused_twins},
                 {"what",
                  "the other node belongs to another cluster, speaks another version of the "
-                 "protocol, has a wrong or duplicate number, or lacks the right certificate"}});
+                 "protocol, has a wrong or duplicate node id, or lacks the right certificate"}});
 }
 
 void Assembly::tell_lost_writes() {
@@ -630,7 +632,7 @@ void Assembly::reload_certificates() {
 
 Status Assembly::load_certificates() {
   if (tls_ == nullptr) {
-    return Status(Code::kPreconditionFailed, "this node has no certificate");
+    return Status(Code::kPreconditionFailed, "this node has no certificate to load: TLS is off");
   }
   StartFiles files{config_.data, config_.tls_authority, config_.tls_certificate, config_.tls_key};
   files.node = NodeId(config_.node);

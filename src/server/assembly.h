@@ -4,8 +4,8 @@
 //
 //   loop -> disk, net -> node (with the machines of all services) -> services' apis -> HTTP, RESP
 //
-// They are created in this order and destroyed in the reverse one. open() blocks while the data
-// directory is recovered. Thread rule: everything runs on the thread that calls run(), except
+// The parts are created from left to right, and destroyed in reverse order. open() blocks while the
+// data directory is recovered. Thread rule: everything runs on the thread that calls run(), except
 // loop().post() and loop().stop().
 #pragma once
 
@@ -61,8 +61,8 @@ class Assembly {
   struct Options {
     bool http = true;  // an embedded node may run without HTTP
     bool resp = true;
-    // If true, run() returns when the node has failed or was removed from the cluster. If false,
-    // run() continues, and the node reports why it is not ready.
+    // Controls what happens when the node fails or is removed from the cluster. If true, run()
+    // returns. If false, the node keeps running and reports why it is not ready.
     bool ends_by_itself = false;
     // True if the process runs only this node. The node may then return freed heap memory to the
     // system.
@@ -86,8 +86,9 @@ class Assembly {
   // requests in progress, and then ends run(). Takes at most Config::stop_timeout. A second call
   // stops at once.
   void stop(Others others = Others::kGoOn);
-  // Reloads the certificate, its key and the CA certificate. Open connections stay. On failure the
-  // node keeps the old ones. Logs the result. The node also does this when the files change.
+  // Reloads the TLS certificate, its key and the CA certificate, and logs the result. If loading
+  // fails, the previous certificates and key stay in use. Open connections are not affected. The
+  // node also reloads these files automatically when they change.
   void reload_certificates();
 
   [[nodiscard]] os::Loop& loop() { return *loop_; }

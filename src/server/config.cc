@@ -54,8 +54,8 @@ class Parser {
                                                      : wrong("unexpected text after the value");
   }
 
-  // Error recovery: skips to the next line, past the rest of a broken list, or, after a section
-  // without a name, to the next section.
+  // Skips input after a syntax error, so that parsing can continue. Normally this skips the rest of
+  // the line. An error in a list skips the whole list, and a bad section header the whole section.
   void pass_over() {
     do {
       at_ = std::min(text_.find('\n', at_), text_.size());
@@ -381,7 +381,8 @@ bool is_any(const Address& address) {
   return address.host == "0.0.0.0" || address.host == "::" || address.host == "[::]";
 }
 
-// True if `right` falls into the range of `ports` consecutive ports that starts at `left`.
+// True if the address `right` conflicts with listeners on `ports` consecutive ports, the first of
+// which is at the address `left`.
 bool collide(const Address& left, uint32_t ports, const Address& right) {
   return right.port >= left.port && right.port < left.port + ports && left.port != 0 &&
          (left.host == right.host || is_any(left) || is_any(right));
@@ -421,7 +422,7 @@ void check_addresses(const Config& config, Collector& collector) {
     } else if (right == "raft.listen" && collide(other, config.processes, at)) {
       collector.problem("config", std::string(left) +
                                       " is in the port range that starts at raft.listen, where "
-                                      "each process needs one port");
+                                      "each process needs one port: choose another port");
     }
   };
   apart("http.listen", config.http_listen, "raft.listen", config.raft_listen);
@@ -455,7 +456,7 @@ void check_processes(const Config& config, Collector& collector) {
   require(std::max(config.raft_listen.port, config.raft_advertise.value_or(Address()).port) +
                   config.processes - 1 <=
               UINT16_MAX,
-          "the raft port is too high: the processes of a node use consecutive ports from there, "
+          "the raft port is too high: it is the first of a range with one port per process, "
           "and the last one would be above 65535");
   require(
       !config.access_control || !config.access_root_token_file.empty(),
@@ -608,15 +609,15 @@ std::vector<std::string> doubts_about(const Config& config) {
   if (config.cluster_join.empty() && config.processes > 1 && founded > config.cluster_groups) {
     doubts.push_back("the cluster has " + std::to_string(founded) + " processes, but only " +
                      std::to_string(config.cluster_groups) +
-                     " groups that they could lead: set cluster.groups before its first start");
+                     " groups to lead: increase cluster.groups before the cluster first starts");
   }
   const bool is_served_to_others =
       !config.http_listen.is_loopback() ||
       (config.resp_listen.has_value() && !config.resp_listen->is_loopback());
   if (!config.access_control && is_served_to_others) {
     doubts.emplace_back(
-        "access.control is off: anyone who reaches http.listen or resp.listen can read and change "
-        "everything");
+        "access.control is off: anyone who can connect to http.listen or resp.listen can read and "
+        "change everything");
   }
   if (!config.access_control || config.tls()) {
     return doubts;
@@ -637,8 +638,8 @@ std::vector<std::string> doubts_about(const Config& config) {
 
 std::vector<std::string> doubts_about_variables(const std::vector<std::string>& variables) {
   constexpr std::string_view kOurs = "QUORATE_";
-  // These variables are not server settings, but they are valid: the CLI and the programs that it
-  // starts use them.
+  // Do not warn about these variables. They are not server settings, but are used by the CLI and
+  // its child processes.
   std::vector<std::string> names = {"QUORATE_NODES",      "QUORATE_TOKEN",     "QUORATE_USER",
                                     "QUORATE_PASSWORD",   "QUORATE_LOCK_NAME", "QUORATE_LOCK_TOKEN",
                                     "QUORATE_LOCK_OWNER", "QUORATE_JOBS"};

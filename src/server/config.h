@@ -121,8 +121,8 @@ struct Config {
   std::vector<Address> cluster_join;
   Duration cluster_replace_after;
 
-  // The directory that `quorate certs` has written. Alternatively, the three settings below name
-  // the files.
+  // The directory with the TLS files that `quorate certs` has generated. Alternatively, set the
+  // path of each file in tls_authority, tls_certificate and tls_key.
   std::string tls_directory;
   std::string tls_authority;
   std::string tls_certificate;
@@ -185,8 +185,9 @@ struct ConfigSources {
 // Builds the configuration from its sources. A failure lists all errors at once, one per line.
 [[nodiscard]] Result<Config> load_config(const ConfigSources& sources);
 
-// The Host headers that a node without access control accepts (http/hosts.h): http.hosts, and the
-// configured addresses of this node and its peers.
+// Returns the names that a node without access control accepts in the HTTP Host header
+// (http/hosts.h). They come from the setting http.hosts and from the configured addresses of this
+// node and its peers.
 [[nodiscard]] std::vector<std::string> host_names(const Config& config);
 
 // Warnings about settings that are valid but probably a mistake, one sentence each. They are shown

@@ -139,8 +139,8 @@ Status one_of(const std::string& value, std::initializer_list<std::string_view> 
   return wrong("must be one of " + list);
 }
 
-// These names appear in tables, metric labels and comma-separated lists, so only a few special
-// characters are allowed.
+// Parses a setting that is a name, such as `zone` or `host`. Only a few special characters are
+// allowed, because names appear in tables, metric labels and comma-separated lists.
 template <std::string Config::*field>
 Status name(Config& config, const Values& values) {
   const bool is_plain = std::ranges::all_of(values[0], [](unsigned char c) {

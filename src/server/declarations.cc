@@ -65,7 +65,7 @@ Status read_keyspace_key(const std::string& key, const std::string& value,
     keyspace.settings.emplace_back(redis::kNotifySetting, value);
     return value.find_first_not_of("Ag$lshzxetdnKE") == std::string::npos
                ? Status::success()
-               : invalid("must consist of the characters Ag$lshzxetdnKE");
+               : invalid("must contain only event flags from the set Ag$lshzxetdnKE");
   }
   if (key == "bytes_max") {
     const Result<uint64_t> bytes = parse_size(value);
@@ -87,7 +87,7 @@ Result<Declarations::Keyspace> read_keyspace(const std::string& name, const Sect
     return invalid("'" + name + "' is a database of the default keyspace");
   }
   if (name == kv::kDefaultKeyspace && keys.contains("partitions")) {
-    return invalid("cluster.partitions sets the partitions of the default keyspace");
+    return invalid("the default keyspace must not have 'partitions'; set cluster.partitions");
   }
   Declarations::Keyspace keyspace{name};
   for (const auto& [key, setting] : keys) {
@@ -131,8 +131,8 @@ Result<Declarations::User> read_user(const std::string& name, const SectionKeys&
     return invalid("'deny' must be a list of categories; the only category is 'dangerous'");
   }
   const std::string scope = keys.contains("keyspace") ? keys.at("keyspace").values[0] : "";
-  // An empty keyspace probably comes from an unset variable in a template. Reject it, because it
-  // would grant access to everything.
+  // Reject `keyspace = ""`, which probably comes from an unset variable in a template. With an
+  // empty name, the user's grants would not be limited to any keyspace.
   if (keys.contains("keyspace") && (scope.empty() || kv::database_named(scope) != 0)) {
     return invalid("'keyspace' must not be empty or name a database");
   }
@@ -188,7 +188,7 @@ Result<Declarations> read_declarations(const Config& config) {
   // is a password, so that it is not printed.
   for (const FileProblem& problem : file.problems) {
     add_problem(problem.origin, problem.name.ends_with(".password")
-                                    ? "'password' must be a single quoted string"
+                                    ? "'password' must be one string in quotes"
                                     : problem.text);
   }
   std::map<std::string, SectionKeys> sections;

@@ -37,15 +37,16 @@ struct Declarations {
   std::vector<User> users;
 };
 
-// Reads the file that the configuration names, if any. A failure lists all errors, one per line.
+// Reads the declaration file, if `config` names one. On failure, the message lists all errors in
+// the file, one per line.
 [[nodiscard]] Result<Declarations> read_declarations(const Config& config);
 
 // Applies the keyspaces and then the users, one at a time. So a user cannot log in before its
 // keyspace has its quota and eviction policy.
 class Declarer {
  public:
-  // All parts must outlive this object. The node must complete or fail its pending requests before
-  // this object is destroyed, because their callbacks refer to it.
+  // The objects in Parts must outlive the Declarer. The Declarer must not be destroyed until the
+  // node has completed or failed all pending requests, because their callbacks use the Declarer.
   struct Parts {
     kv::Api& kv;
     kv::Keyspaces& keyspaces;

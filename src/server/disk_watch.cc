@@ -135,7 +135,7 @@ void DiskWatch::compact_log(const std::vector<GroupId>& groups, uint64_t free_by
     node::Group& group = *parts_.node.group(id);
     // Skip a snapshot that would not fit, because it would use up the space that the log needs.
     // Estimate its size from the previous snapshot, since the state cannot grow while the disk is
-    // nearly full. The memory in use would overestimate it, because that includes the change
+    // nearly full. Memory usage would be too high an estimate, because it includes the change
     // history.
     const uint64_t memory = group.machine().memory_bytes();
     const auto previous = saved.find(id);

@@ -103,7 +103,7 @@ Status check_new_cluster(const NewCluster& cluster) {
       return wrong("'" + address.host + "' is a wildcard, to which other nodes cannot connect");
     }
     if (address.is_loopback() != cluster.address(0, kInitRaftPort).is_loopback()) {
-      return wrong("other machines cannot reach a loopback address; use it for all nodes or none");
+      return wrong("either all nodes or none must have a loopback address, such as 127.0.0.1");
     }
     std::string host = address.host;
     std::transform(host.begin(), host.end(), host.begin(), [](char c) { return std::tolower(c); });

@@ -66,9 +66,9 @@ const json::value* own_row(const json::object& status, const Config& config) {
   return nullptr;
 }
 
-// Returns the node id with which an additional process of a machine should join. That is its latest
-// id in the cluster status, plus kRejoinStep if the cluster has removed that id. The new id must be
-// chosen here, because operators only configure the id of the machine's first process.
+// Chooses the node id for an additional process of a machine; operators only configure the id of
+// the first process. The process keeps the latest id that the cluster status lists for it. If that
+// id was removed from the cluster, it cannot be reused, so kRejoinStep is added.
 uint32_t usable_process_id(const json::object& status, const Config& config) {
   uint32_t usable = config.node;
   const json::value* const nodes = status.if_contains("nodes");
@@ -176,9 +176,9 @@ Status join_cluster(Config& config, const Log& log) {
     if (added.code() != Code::kAlreadyExists) {
       return added;
     }
-    // The cluster already has a member with this number or address, although its status did not
-    // list this node. Retry only if the status came from a node that was not ready. Such a status
-    // may be outdated, so the existing member may be this very node.
+    // This node's id or address is taken, although the cluster status did not list this node. If
+    // the status came from a node that was not ready, it may have missed an earlier registration
+    // of this node, so fetch it again. Otherwise report the conflict.
     if (has(*cluster, "ready", true) || attempt == kJoinAttemptsMax) {
       return added.saying(
           added.message() +

@@ -11,8 +11,9 @@
 namespace quorate::server {
 
 // Blocks until the node is registered, and fills in the cluster's id and number of groups. It is
-// idempotent, and does nothing if the data directory already has a log. An additional process of a
-// machine gets a new node id if the cluster has removed its previous one.
+// idempotent, and does nothing if the data directory already has a log. A machine may run several
+// node processes, of which only the first has a configured id. Each of the others gets a new node
+// id here if the cluster has removed its old id.
 [[nodiscard]] Status join_cluster(Config& config, const Log& log);
 
 }  // namespace quorate::server

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// KeyGroups: tells a kv::Api which groups hold the default keyspace. A node with an empty data
-// directory learns this from its peers, and forwards no request until then.
+// KeyGroups: tells a kv::Api which Raft groups hold the default keyspace. A node that starts with
+// an empty data directory must learn these groups from its peers before it can forward requests.
 #pragma once
 
 #include <vector>

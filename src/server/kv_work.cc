@@ -65,8 +65,8 @@ uint64_t copied_in(const kv::Run& run, const kv::State& state, Stamp now) {
 
 // ---- queries ------------------------------------------------------------------------------------
 
-// Read estimates the total size of the values that a query returns. For a paged query, it applies
-// the same byte limit as the query itself.
+// Estimates the total size of the values that a query returns. For a paged query, the estimate uses
+// the same byte limit per page as the query does.
 class Read {
  public:
   Read(const kv::State& state, Stamp now) : state_(state), now_(now) {}
@@ -148,8 +148,8 @@ bool is_search(std::string_view query) {
   return !query.empty() && (is<kv::Scan, kv::Query>(query) || is<kv::Find, kv::Query>(query));
 }
 
-// Returns true if the query may return a lot of data, judging only by its type tag. Single-key
-// reads do not count, because the frontends read a large value with a GetMany or a kv::Run.
+// Returns true if the query may return a lot of data, judging only by its type tag. A single-key
+// query counts as small: if the value is large, the frontends fetch it with a GetMany or a kv::Run.
 bool may_read_much(std::string_view query) {
   return !query.empty() && (is<kv::GetMany, kv::Query>(query) || is<kv::Run, kv::Query>(query) ||
                             is_search(query) || is<kv::Trail, kv::Query>(query));
@@ -163,7 +163,8 @@ uint64_t read_by(std::string_view query, const state::Hosted& machine, Stamp now
 
 // ---- names --------------------------------------------------------------------------------------
 
-// A report about a pipeline or transaction names at most this many distinct commands.
+// The maximum number of distinct command names that name_of_run() lists for a pipeline or
+// transaction.
 constexpr size_t kNamesMax = 5;
 
 std::optional<kv::Run> redis_run_in(const state::BatchCommand& command) {

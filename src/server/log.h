@@ -4,9 +4,9 @@
 //   2026-01-31T12:00:00.123456Z info  leader group=3 node=2 term=7 why="election won"
 //
 // A line has the time, the level, the event's name, and fields. A value is quoted unless it is one
-// plain word. Secrets are never logged: no values of keys, tokens or certificate contents. Each
-// process has one Log, used on one thread. A line is written with a single write(), so that the
-// lines of several processes do not interleave.
+// plain word. Stored values, tokens and certificate contents are never logged, because they may be
+// secret. Each process has one Log, used on one thread. A line is written with a single write(), so
+// that the lines of several processes do not interleave.
 #pragma once
 
 #include <concepts>

@@ -3,8 +3,9 @@
 // the log, the metrics and `quorate cluster status` can name them.
 //
 // The log entry of a command does not identify its client. So the client is known only if it is
-// connected to this node, and still waits for the reply. A script is different:
-// it runs only on the leader, and its request names the client.
+// connected to this node, and still waits for the reply. The client of a Lua script is known even
+// if it is connected to another node, because the request that asks the leader to run the script
+// names the client.
 #pragma once
 
 #include <map>
@@ -23,8 +24,8 @@ class Server;
 
 namespace quorate::server {
 
-// Returns a name for the operator, such as "zunionstore" or "multi copy del". It contains no keys
-// or values.
+// Returns a short description of the command for logs and status reports, such as "zunionstore" or
+// "multi copy del". The description contains no keys or values.
 [[nodiscard]] std::string name_of_command(const state::BatchCommand& command);
 
 class LongCommands {

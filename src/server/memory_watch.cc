@@ -18,12 +18,12 @@ namespace {
 constexpr uint64_t kReturnedBytesMin = 32 * 1024 * 1024;
 constexpr Duration kIdleAfter = Duration::seconds(1);
 
-// A poll visits every group, so the pause between polls grows with the number of groups.
+// Each poll measures the memory of every Raft group, so each group lengthens the poll interval.
 constexpr Duration kPausePerGroup = Duration::micros(250);
 
-// Commands that drain queues are accepted until the state exceeds the limit by a reserve. The
-// reserve is 1/kDrainReserveParts of the limit, but at least kDrainReserveBytesMin, which covers
-// the writes that may be accepted between two polls.
+// Commands that drain queues help to free memory, so they may exceed the memory limit by a reserve.
+// The reserve is 1/kDrainReserveParts of the limit, but at least kDrainReserveBytesMin. That
+// minimum covers the writes that may be accepted between two measurements of the memory.
 constexpr uint64_t kDrainReserveParts = 8;
 constexpr uint64_t kDrainReserveBytesMin = 32 * 1024 * 1024;
 
@@ -179,8 +179,8 @@ bool MemoryWatch::confirm_limit() {
 // ---- enforcing the limit ------------------------------------------------------------------------
 
 // The limit applies to the memory that the state uses, and not to the resident size of the process.
-// The heap retains some freed memory, so deleting or evicting keys might not bring the resident
-// size below a limit.
+// A limit on the resident size might be unreachable even by deleting keys, because the allocator
+// does not return all freed memory to the system.
 MemoryWatch::Usage MemoryWatch::measure(const std::vector<GroupId>& groups) const {
   Usage usage;
   for (const GroupId id : groups) {
@@ -233,7 +233,7 @@ void MemoryWatch::evict(const std::vector<GroupId>& groups) {
     }
     const kv::Shrink shrink =
         keys->shrink_by(1 + static_cast<uint64_t>(part * static_cast<double>(evictable)));
-    // After a failure, the next poll asks again.
+    // Errors are ignored, because the next poll requests eviction again.
     parts_.kv.send_control(id, shrink, {.timeout = kShrinkTimeout},
                            [id, weak = std::weak_ptr(shrinking_)](const auto&, const auto&) {
                              if (const auto shrinking = weak.lock()) {
@@ -244,7 +244,8 @@ void MemoryWatch::evict(const std::vector<GroupId>& groups) {
 }
 
 // Returns the services whose writes must be refused for lack of memory on this node. Evictable keys
-// do not count: while eviction can free enough, the groups delay writers instead of rejecting them.
+// do not count toward the limit here. As long as eviction can free enough memory, writes are only
+// delayed, not rejected.
 node::NodeReport::Memory MemoryWatch::own_shortage() const {
   const uint64_t kept = usage_.used - (cannot_confirm_ ? 0 : usage_.evictable);
   const uint64_t reserve = std::max(bytes_max_ / kDrainReserveParts, kDrainReserveBytesMin);

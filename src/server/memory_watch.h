@@ -49,8 +49,8 @@ class MemoryWatch {
   MemoryWatch(const Parts& parts, const Limits& limits, bool returns_memory)
       : parts_(parts), meta_(parts.node), limits_(limits), returns_memory_(returns_memory) {}
 
-  // Measures the state, and starts or stops refusing writes. Should be called several times a
-  // second.
+  // Measures the memory that the node's state machines use, and starts or stops refusing writes
+  // accordingly. Should be called several times a second.
   void poll(Instant now);
   // Stores a limit for all nodes; zero restores their configured limits. By the time `done` is
   // called, this node uses the new limit.
@@ -93,21 +93,21 @@ class MemoryWatch {
   Instant confirmed_until_;     // see confirm_limit()
   bool is_confirming_ = false;
   bool cannot_confirm_ = false;  // confirm_limit() has failed, so this node does not evict
-  // Until this time, the memory shortages that peers report are ignored, because they may still
-  // refer to the previous, lower limit.
+  // After the limit is raised, peers may still report a memory shortage based on the old limit.
+  // Their reports are ignored until this time.
   Instant peers_are_stale_until_;
   uint64_t bytes_max_ = 0;
   Usage usage_;
   node::Node::ServiceSet refused_;
-  // The groups with an eviction command (kv::Shrink) in flight. Callbacks hold a weak pointer,
-  // which shows whether this object still exists.
+  // The groups with an eviction command (kv::Shrink) in flight. Callbacks hold a weak pointer to
+  // this set, to detect that the MemoryWatch has been destroyed.
   const std::shared_ptr<std::set<GroupId>> shrinking_ = std::make_shared<std::set<GroupId>>();
   uint64_t evicted_keys_logged_ = 0;
   uint64_t used_peak_ = 0;
   Instant next_eviction_log_at_;
   uint64_t peak_ = 0;  // largest state since memory was last returned
-  // The total bytes written to the log, as of the last poll and as of the last time that the node
-  // returned memory because it was idle.
+  // Two readings of the total bytes written to the log: at the last poll, and when the idle node
+  // last returned free memory to the operating system.
   uint64_t logged_bytes_ = 0;
   uint64_t logged_at_sweep_ = 0;
   Instant busy_at_;  // when the node last wrote to its log or to a snapshot

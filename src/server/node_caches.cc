@@ -92,7 +92,7 @@ void collect_cache(const coherence::Front& front, Metrics& metrics) {
   set_gauge(metrics, "quorate_cache_shared_entries", "Values that other nodes may also cache.",
             sum.shared);
   set_gauge(metrics, "quorate_cache_invalid_entries",
-            "Invalid values that wait for a lease or for removal.",
+            "Cached values that cannot be served: they await a lease or removal.",
             sum.entries - sum.modified - sum.exclusive - sum.shared);
   set_counter(metrics, "quorate_cache_hits_total", "Reads served from the cache.", sum.hits);
   set_counter(metrics, "quorate_cache_misses_total", "Reads sent to the leader of a group.",

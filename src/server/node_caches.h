@@ -22,8 +22,8 @@ namespace quorate::server {
 // Each node knows only its own cache, so the memory usage of a cache region is collected from all
 // nodes.
 
-// The first byte of a node-to-node request for cache statistics. The first bytes of the other
-// requests are in server/console/sample.h.
+// The type tag (first byte) of a node-to-node request for cache statistics. It must differ from the
+// tags of the other node-to-node requests, which are defined in server/console/sample.h.
 inline constexpr uint8_t kAsksForCache = 4;
 // Responds to the usage request of another node.
 [[nodiscard]] std::string answer_usage(const node::Node& node, std::string_view question);

@@ -22,8 +22,8 @@ namespace quorate::server {
 namespace {
 
 constexpr Duration kRestartPause = Duration::seconds(1);
-// If the first process fails within this time after startup, a port is probably in use. The
-// supervisor then exits instead of restarting it, so that the user sees the error.
+// If child process 0 fails within this time after startup, a port is probably in use. The
+// supervisor then exits without restarting the child, so that the user sees the error.
 constexpr Duration kStartupPeriod = Duration::seconds(2);
 
 std::string removal_mark(const Config& process) { return process.data + "/removed"; }
@@ -116,8 +116,8 @@ class Supervisor {
       children_[process] = {pid, pid > 0 ? std::nullopt : std::optional(later())};
       return;
     }
-    // The child gets its own process group, so that Ctrl-C reaches it only once, through the
-    // supervisor. A second signal would stop it without transferring its leaderships.
+    // The child gets its own process group, so that it receives Ctrl-C only once, forwarded by the
+    // supervisor. A second signal would make the child exit without transferring its leaderships.
     setpgid(0, 0);
     prctl(PR_SET_PDEATHSIG, SIGKILL);
     // Ignore SIGHUP, which would kill the child, until the node installs its handler.

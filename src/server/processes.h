@@ -10,7 +10,8 @@
 // in two of them.
 //
 // Node ids are never reused. So if node 1002 was removed and its directory deleted, that process
-// joins again as node 1002 + kRejoinStep, at the same port and with data/process-65.
+// joins again as node 1002 + kRejoinStep, at the same port. Its directory is then data/process-65,
+// because the directory number follows from the node id.
 #pragma once
 
 #include <functional>
@@ -38,8 +39,9 @@ void renumber_process(Config& process, uint32_t node);
 // Returns the node ids of the other processes of the same machine. `map` may be null.
 [[nodiscard]] std::vector<NodeId> siblings_of(const Config& process, const meta::Map* map);
 
-// Logs that the node was removed from its cluster. If the machine has several processes, it also
-// leaves a file in the data directory, so that the supervisor does not start this one again.
+// Logs that the node was removed from its cluster. If the machine has several processes, this
+// function also leaves a marker file in the data directory, so that the supervisor does not restart
+// the removed process.
 void note_removal(const Config& process, const Log& log);
 // Fails if the data directory has data for more processes than the setting `processes` would start.
 [[nodiscard]] Status check_process_directories(const Config& machine);

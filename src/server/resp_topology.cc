@@ -119,8 +119,8 @@ bool RespTopology::leads(GroupId id) {
   return group != nullptr && group->leads();
 }
 
-// An older release does not know this request and responds with other data. So the response is only
-// used if it begins like the output of CLIENT LIST.
+// Asks another node for its CLIENT LIST output. A node on an older release does not know this
+// request and returns unrelated data, so a response that does not begin with "id=" is discarded.
 void RespTopology::ask_for_clients(NodeId node, UniqueFunction<void(std::string_view)> done) {
   node_.requests().ask(
       node, std::string(1, static_cast<char>(kAsksForClients)), Duration::seconds(1),

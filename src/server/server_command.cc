@@ -87,7 +87,7 @@ int wrong_settings(const std::string& text) {
 class PidFile {
  public:
   explicit PidFile(std::string path) : path_(std::move(path)) {}
-  // A script may wait for this file forever, so a failure to write it must be reported.
+  // A failure must be reported, because a script that waits for the file would otherwise hang.
   [[nodiscard]] Status write() {
     if (path_.empty()) {
       return Status::success();
@@ -137,7 +137,7 @@ Log::Sink sink_of(const Config& config) {
   if (config.processes == 1) {
     return standard_error_sink();
   }
-  // The node id is captured by reference, because joining may change it.
+  // Capture the node id by reference, because the id may change when the node joins a cluster.
   return [sink = standard_error_sink(), &node = config.node](std::string_view line) {
     sink(std::string(line.substr(0, line.size() - 1)) + " process=" + std::to_string(node) + "\n");
   };

@@ -45,7 +45,7 @@ void collect_long_work(const node::Counters& node, Metrics& metrics) {
   set_counter(metrics, "quorate_node_trials_total",
               "Batches with scripts that this node executed speculatively.", node.speculations);
   set_counter(metrics, "quorate_node_trial_micros_total",
-              "Time for which speculative execution blocked its groups.", node.speculation_micros);
+              "Time that groups were blocked by speculative execution.", node.speculation_micros);
   set_counter(metrics, "quorate_node_trials_stopped_total",
               "Scripts stopped by their time limit, a client or a change of leader.",
               node.speculations_stopped);
@@ -90,8 +90,8 @@ void Services::collect(Metrics& metrics) {
   for (const verb::AnyApi& api : apis_) {
     const verb::ServiceInfo& service = info_of(api.service());
     Sums sums;
-    // Report an empty state machine first, so that every metric exists even if this node leads no
-    // group.
+    // Start with the metrics of an empty state machine, so that every metric is exported even if
+    // this node leads no group.
     service.report(*service.make(nullptr), Stamp(), sums);
     for (const state::LocalRead& here : led_machines(node_, service.id)) {
       service.report(*here.machine, here.now, sums);

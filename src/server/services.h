@@ -33,8 +33,8 @@ class Services {
   // Exports the metrics of the groups that this node leads, so that the sum over all nodes is the
   // cluster's total.
   void collect(Metrics& metrics);
-  // Exports the metrics that have one series for each object, such as a job
-  // (ServiceInfo::report_objects). They too cover only the groups that this node leads.
+  // Exports per-object metrics, such as one series for each job (ServiceInfo::report_objects).
+  // Covers only the groups that this node leads.
   void collect_objects(Metrics& metrics);
 
  private:

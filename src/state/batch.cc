@@ -22,9 +22,9 @@ constexpr uint8_t kHasKey = 0x20;
 constexpr uint8_t kKnownBits = kServiceMask | kHasSession | kHasKey;
 static_assert(kServicesMax == kServiceMask + 1);
 
-// Marks a command that the leader logs in place of the client's request, such as the effects of a
-// script. A hash of the original request follows this byte (see "stand-in" in batch.h). No ordinary
-// command starts with it.
+// The first byte of a command that the leader logs in place of the client's request, such as the
+// effects of a script ("stand-in" in batch.h). A hash of the original request follows. No ordinary
+// command starts with this byte.
 constexpr char kStandInMark = '\xfd';
 constexpr size_t kStandInBytes = 1 + sizeof(uint64_t);
 

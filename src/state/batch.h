@@ -34,13 +34,13 @@ class CommandKey {
   // REQUIRES: bytes.size() == kBytes.
   [[nodiscard]] static CommandKey from_bytes(std::string_view bytes);
 
-  // Returns a variant of this idempotency key that is specific to `epoch`, the version of the
-  // routing settings (routing.h); age() is preserved. Use it for commands whose encoding includes
-  // the epoch. After an epoch change, a retry has different bytes, and the group would reject it
-  // for reusing the key with a different request.
+  // Derives a separate idempotency key for `epoch`, the version of the routing settings
+  // (routing.h); age() is preserved. Use it for commands whose encoding includes the epoch. After
+  // an epoch change, a retry of such a command has different bytes. If the retry had the same key,
+  // the group would reject it for reusing the key with a different request.
   [[nodiscard]] CommandKey in_epoch(uint64_t epoch) const;
 
-  // All zeros mean that there is no key; of() never returns that.
+  // Returns true if the key is unset (all zeros). CommandKey::of() never returns an unset key.
   [[nodiscard]] bool none() const { return bytes_ == std::array<char, kBytes>{}; }
   [[nodiscard]] std::string_view view() const { return {bytes_.data(), bytes_.size()}; }
   // Returns the bytes of the key that identify the request. They are the same in every retry.
@@ -74,7 +74,7 @@ class BatchWriter {
   [[nodiscard]] uint8_t level() const;
   // Returns the payload; the writer is empty afterwards and may be used again.
   [[nodiscard]] std::string build();
-  // The header of a command adds at most this many bytes to its body.
+  // The maximum size of the header that precedes the body of each command.
   static constexpr size_t kHeaderBytesMax = 1 + 10 + 10 + CommandKey::kBytes + 10;
 
  private:
@@ -107,16 +107,16 @@ class BatchReader {
 //   stand-in = 0xfd, fingerprint of the original u64, the replacement
 //
 // The stand-in follows the routing prefix (routing.h); the bodies passed to the functions below
-// must not have that prefix. An empty replacement means that the leader did not execute the
-// command, because it expected deduplication to stop the command. If the command passes that check
-// after all, it fails with kUnavailable.
+// must not have that prefix. The replacement is empty if the leader took the command for a
+// duplicate, and so did not execute it. If the command turns out not to be a duplicate when it is
+// applied, it fails with kUnavailable.
 
 // Returns a hash of the command's service and body. It is used to detect that a client has reused
 // an idempotency key for a different request. If the body begins with a prefix from
 // begin_stand_in(), returns the hash stored there.
 [[nodiscard]] uint64_t fingerprint_of(const BatchCommand& command);
-// Returns a prefix that holds the hash of `original`. The caller appends the command that is logged
-// in place of `original`.
+// Starts encoding a command that the leader logs in place of `original`. Returns a prefix with the
+// hash of `original`, for deduplication. The caller must append the replacement command.
 [[nodiscard]] std::string begin_stand_in(const BatchCommand& original);
 // Returns `body` without the prefix from begin_stand_in(), if it has that prefix.
 [[nodiscard]] std::string_view without_stand_in(std::string_view body);

@@ -130,7 +130,8 @@ bool Decimal::parse(std::string_view text, Decimal& value) {
   if (!read_digits(text, digits) || !read_exponent(text, 'e', exponent)) {
     return false;
   }
-  // The value in units of 10^-17 consists of the first `wanted` digits, padded with zeros.
+  // Convert to units of 10^-17: take the first `wanted` digits, and append zeros if there are too
+  // few.
   const int wanted = digits.before_point + exponent + kFractionDigits;
   for (int at = 0; at < wanted; ++at) {
     const int digit = at < digits.count ? digits.text[at] - '0' : 0;

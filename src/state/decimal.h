@@ -38,8 +38,8 @@ class Decimal {
 // text is invalid or out of range.
 [[nodiscard]] bool parse_whole(std::string_view text, int64_t& value);
 inline constexpr std::string_view kNotWhole = "value is not an integer or out of range";
-// Adds `delta` to the integer in `text`. Fails with kPreconditionFailed: with Redis's message if
-// the sum overflows, and with `error` if the text is not an integer.
+// Returns the integer in `text` plus `delta`. All failures have the code kPreconditionFailed. If
+// `text` is not an integer, the message is `error`. An overflow gives the same message as in Redis.
 [[nodiscard]] Result<int64_t> add_whole(std::string_view text, int64_t delta,
                                         std::string_view error = kNotWhole);
 

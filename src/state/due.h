@@ -31,7 +31,8 @@ class Due {
   // REQUIRES: contains(at, item).
   void remove(Stamp at, std::string_view item);
   void clear();
-  // Defragments the memory; see Slab::compact().
+  // compact() defragments the memory, and wants_compaction() says whether that is worthwhile. See
+  // Slab::compact().
   [[nodiscard]] bool wants_compaction() const { return entries_.wants_compaction(); }
   void compact() {
     entries_.compact([this](Ref from, Ref to) { order_.replace(from, to); });
@@ -39,7 +40,8 @@ class Due {
 
   // Returns the earliest deadline, or Stamp::never() if the queue is empty.
   [[nodiscard]] Stamp next() const;
-  // Returns the item of next(), valid until the next change. REQUIRES: !empty().
+  // Returns the item with the earliest deadline. The view is valid until the queue changes.
+  // REQUIRES: !empty().
   [[nodiscard]] std::string_view first_item() const;
   void remove_first();
   // Returns the item with this zero-based rank. REQUIRES: rank < size().

@@ -46,8 +46,8 @@ class GroupSource final : public SnapshotSource {
       Writer(out).u8(level_);
       begun_ = true;
     }
-    // If a service's snapshot is still incomplete after frame(), stop here, even if `out` has room
-    // left. Services return early to avoid blocking the event loop, sometimes with no bytes at all.
+    // Stop as soon as a service returns only part of its snapshot, even if `out` has room left. The
+    // service may have returned early, even with no bytes, to let the event loop run.
     bool is_whole = true;
     while (is_whole && out.size() < end && at_ < parts_.size()) {
       is_whole = frame(parts_[at_], end - out.size(), out);
@@ -231,8 +231,8 @@ Status GroupMachine::apply_one(BatchCommand& command, const ApplyContext& contex
   // settings, which may change between attempts, and a retry must still match its first attempt.
   const Routing routing = take_routing(command.body);
   if (command.session == kOwnSession) {
-    // kOwnSession is a placeholder, which a node replaces with its session id if it may retry the
-    // command. That has not happened, so treat the command as having no session.
+    // kOwnSession is a placeholder. The proposing node fills in its session id only for commands
+    // that it may retry. It has not done so here, so the command belongs to no session.
     command.session = SessionId();
   }
   const bool gated = !command.session.none() || !command.key.none();
@@ -333,8 +333,9 @@ void GroupMachine::speculate(BatchCommand command, const ApplyContext& stamped,
   if (machine->effort_of(body) != Effort::kSpeculative) {
     return;
   }
-  // Build the body that is logged instead of the command: the original routing prefix, a hash of
-  // the original command if needed (see begin_stand_in()), and the replacement command.
+  // A speculative command, such as a script, is not logged itself: `result.command` is logged in
+  // its place. Prepend the original command's routing prefix and, if deduplication needs it, the
+  // original command's hash (see begin_stand_in()).
   std::string front(whole.substr(0, whole.size() - command.body.size()));
   if (!command.key.none() || result.command.empty()) {
     front += begin_stand_in(command);
@@ -643,10 +644,10 @@ Status GroupMachine::load_staged(const RestoreStep& step) {
   }
   RETURN_IF_ERROR(staged.machine->restore_piece(step.bytes));
   staged.bytes += step.bytes.size();
-  // Reject a backup whose format level is higher than that of every entry applied so far. Otherwise
-  // upgraded replicas would load the backup, older ones would fail to, and their states would
-  // diverge. To pass this check, the restore command must be logged with the backup's level, which
-  // makes an older replica halt instead of applying it.
+  // Reject a backup whose format version is above level_, the highest version of any applied entry.
+  // Only upgraded replicas could load such a backup, so the replicas would diverge. A valid restore
+  // command is therefore logged with the backup's version. That raises level_ on upgraded replicas,
+  // and makes older replicas halt.
   if (staged.machine->level_ > level_) {
     return Status(Code::kPreconditionFailed, too_new(staged.machine->level_, level_));
   }

@@ -7,10 +7,12 @@
 // records are replicated too.
 //
 //   1. The same payloads and contexts in the same order give the same digest and snapshot bytes.
-//   2. A command is applied at most once per (session, sequence) and per key while those are kept.
+//   2. A command is applied at most once per (session, sequence) and per idempotency key, as long
+//      as its deduplication record is kept.
 //   3. A command that the gate refuses has no effect.
 //   4. A request with an outdated epoch (routing.h) is refused, and that refusal is not stored.
-//   5. No command needs more than kCommandWorkMax (check_invariants).
+//   5. No command needs more than kCommandWorkMax table lookups and cursor steps
+//      (see check_invariants()).
 //
 // Snapshot image: the magic "QGM1"; the highest format level applied, u8; frames (service u8,
 // length u32, bytes) in the order of the service numbers; 0xff; the digest, u64.
@@ -72,28 +74,29 @@ class GroupMachine {
   // groups use one service or none.
   GroupMachine(const Registry& registry, GroupId group);
 
-  // Applies an entry. `sink` may be null if no client waits here. A failure means that the payload
-  // is damaged or was written by a newer release. Commands before the unknown one may have been
-  // applied, so the machine is unusable then, and the replica must stop. REQUIRES: the context's
-  // index and timestamp never go back.
+  // Applies a log entry. `sink` may be null if no client waits on this node. Fails if the payload
+  // is damaged or was written by a newer release. The replica must then stop, because the entry may
+  // be partly applied.
+  // REQUIRES: the context's index and timestamp never decrease.
   [[nodiscard]] Status apply(std::string_view payload, const ApplyContext& context,
                              AnswerSink* sink);
-  // Like apply(), but `pace` may interrupt the entry so that other groups can run. `done` is the
-  // number of the entry's commands that are already applied: the call skips them, and updates
-  // `done`, or resets it to zero once the entry is complete. While `done` is not zero or
-  // is_paused() is true, the next call must pass the same entry.
+  // Like apply(), but `pace` may interrupt the entry so that other groups can run. `done` counts
+  // the entry's commands that are already applied, so that the next call can resume after them. It
+  // is reset to zero when the entry is complete. While `done` is not zero or is_paused() is true,
+  // the next call must pass the same entry.
   [[nodiscard]] Status apply_some(std::string_view payload, const ApplyContext& context,
                                   AnswerSink* sink, Pace* pace, uint32_t& done);
-  // True while a long command is suspended halfway. The entry's payload must stay alive, and
-  // nothing may read the state, which is inconsistent. If the command is then aborted, the state is
-  // unusable until restore_begin().
+  // True while a long command is suspended halfway. During the pause, the entry's payload must stay
+  // alive, and nothing may read the half-updated state. Aborting a paused command leaves the state
+  // unusable until a snapshot replaces it (restore_begin()).
   [[nodiscard]] bool is_paused() const { return is_paused_; }
   [[nodiscard]] Effort effort_of(ServiceId service, std::string_view command) const;
-  // Executes a command on the leader before it is logged, in a way that end_speculation() undoes
-  // (see Hosted::speculate()). `context` must be that of the entry that will hold the command. For
-  // an Effort::kSpeculative command, `result.command` is the complete body to log in its place.
-  // `result.changes` then says whether that body must be logged; deduplication may require this
-  // even if the command changed nothing.
+  // Executes a command on the leader before the command is logged. end_speculation() undoes the
+  // effects (see Hosted::speculate()). `context` must describe the command's future log entry.
+  //
+  // An Effort::kSpeculative command is not logged itself: `result.command` receives its
+  // replacement. `result.changes` says whether the replacement must be logged. Deduplication may
+  // require logging even if the command changed nothing.
   void speculate(BatchCommand command, const ApplyContext& context, SpeculationResult& result);
   void end_speculation(Yielder* yielder);
   // Must be called for the first entry of a new leader. That leader's clock may differ from its
@@ -103,7 +106,7 @@ class GroupMachine {
   // between: each step follows pointers that the previous step has fetched. Pass the result of one
   // step as the `hint` of the next. Only step 3 reads the payload. Changes nothing.
   [[nodiscard]] uint64_t prefetch(int step, std::string_view payload, uint64_t hint) const;
-  // Appends the encoded answer, or fails if there is no such service.
+  // Runs a query and appends its encoded result to `answer`. Fails if there is no such service.
   [[nodiscard]] Status query(ServiceId service, std::string_view query, Stamp now,
                              std::string& answer) const;
 
@@ -112,16 +115,18 @@ class GroupMachine {
   // routing.h.
   [[nodiscard]] bool is_current(const Routing& routing) const;
 
-  // Returns the machine of a service for direct reads, valid until the next command. An unused
-  // service returns a shared empty machine. Returns null if the group has no such service.
+  // Returns the state machine of a service for direct reads. The pointer is valid until the next
+  // command. If the service has not been used yet, the result is a shared empty machine. If the
+  // group does not host the service, the result is null.
   [[nodiscard]] const Hosted* service(ServiceId service) const;
   [[nodiscard]] const Sessions& sessions() const { return sessions_; }
 
   // next_due() returns the earliest deadline in the state, such as a TTL or the end of a lease.
-  // When it has passed, the leader calls add_due_commands() and proposes the expiry commands that
-  // this appends to `batch`. Some items may be left for the next call. The call appends nothing if
-  // nothing is due, or if client heartbeats (`heard`) have renewed the leases. It then returns how
-  // long the caller may wait before trying again, provided that the state does not change.
+  //
+  // After that time, the leader calls add_due_commands(), which appends expiry commands to `batch`
+  // for the leader to propose. Several calls may be needed to cover everything that is due. A lease
+  // does not expire if a client heartbeat in `heard` has renewed it, so a call may append nothing.
+  // The result then says how long the next call can wait, unless the state changes.
   [[nodiscard]] Stamp next_due() const;
   Duration add_due_commands(Stamp now, const Heard& heard, BatchWriter& batch) const;
   // Like the overload above, but assumes that the leader has received no client heartbeats.
@@ -131,9 +136,9 @@ class GroupMachine {
   [[nodiscard]] bool has_subject(ServiceId service, std::string_view subject) const;
   [[nodiscard]] uint64_t wake_count() const;
 
-  // Starts a snapshot of the current state, which may keep changing while the source is read. Only
-  // one source may exist at a time, and it must be destroyed before this object is destroyed or
-  // restore_begin() is called.
+  // Returns a reader for a snapshot of the current state. Commands may be applied while the
+  // snapshot is read. Only one reader may exist at a time. Destroy the reader before you destroy
+  // the GroupMachine or call restore_begin().
   [[nodiscard]] std::unique_ptr<SnapshotSource> freeze();
   // These replace the state with a snapshot, passed in pieces of any size. After a failure the
   // state is empty. kPreconditionFailed means that the snapshot is intact, but was written at a
@@ -153,8 +158,8 @@ class GroupMachine {
   [[nodiscard]] uint8_t level() const { return level_; }
   void check_invariants() const;
   [[nodiscard]] size_t memory_bytes() const;
-  // Defragments the memory; see Hosted::compact(). Does nothing while a command is paused or a
-  // speculative execution is in progress.
+  // compact() defragments the memory of the services (see Hosted::compact()). It does nothing while
+  // a command is paused or a speculative execution is in progress.
   [[nodiscard]] bool wants_compaction() const;
   void compact();
   // Returns the largest number of table lookups and cursor steps that any one command has needed on

@@ -236,9 +236,9 @@ void HashIndex::clear() {
   size_ = 0;
 }
 
-// Estimates the overflow buckets as a sixth of the buckets instead of counting them. Their real
-// number depends on the random hash seed. Memory use decides when snapshots are taken, so an exact
-// count would make simulations unrepeatable.
+// Estimates the memory use, assuming one overflow bucket per six buckets. The real number of
+// overflow buckets depends on the random hash seed. Using it would make simulations unrepeatable,
+// because memory use decides when snapshots are taken.
 size_t HashIndex::memory_bytes() const {
   return buckets_.memory_bytes() + bucket_count_ / 6 * sizeof(Bucket);
 }

@@ -39,8 +39,8 @@ class HashIndex {
   }
 
   void prefetch_root() const { buckets_.prefetch(); }
-  // Prefetches the entries that may match `hash`. Call it a little after prefetch(), when their
-  // bucket is in the CPU cache.
+  // Prefetches the entries that may match `hash`. This reads the hash's bucket, so call prefetch()
+  // a little earlier to bring the bucket into the CPU cache.
   void prefetch_entry(uint64_t hash) const;
 
   // REQUIRES: the key is not in the index.
@@ -77,7 +77,7 @@ class HashIndex {
     void prefetch() const { fetch_ahead(segments_.data()); }
     // Allocates the bucket if necessary, and clears it.
     Bucket& open(size_t number);
-    // Frees the segments beyond the first `count` buckets, except for a spare one.
+    // Frees the memory segments that the first `count` buckets do not need, but keeps one spare.
     void shrink(size_t count);
     [[nodiscard]] size_t memory_bytes() const { return segments_.size() * kPerSegment * 64; }
 

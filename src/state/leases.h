@@ -27,11 +27,12 @@ class Leases {
  public:
   using IsThere = std::function<bool(ServiceId, std::string_view)>;
 
-  // Called when this replica gains and loses leadership.
+  // Call begin() when this replica becomes the leader, and end() when it loses the leadership.
   void begin(Instant now);
   void end();
-  // Must be called several times a second, even if no heartbeats arrive. A gap of a second between
-  // calls means that the process was suspended, and renews all leases.
+  // Detects that the process was suspended. It must be called several times a second, even if no
+  // heartbeats arrive. If a second has passed since the last call, it renews all leases, because a
+  // suspended process cannot receive heartbeats.
   void listen(Instant now);
   // Records a heartbeat for the lease named `subject`. To bound memory, the map is pruned whenever
   // it has doubled in size: leases for which `is_there` returns false are dropped.

@@ -4,8 +4,9 @@
 //
 // Rules, which tidy and the simulator enforce:
 //   1. apply() and the state depend on nothing but the commands, their stamps and their order.
-//   2. No clock, thread, file, socket, random, global, floating point, or order of a hash table.
-//   3. apply() may reject a command or assert, but it has no environment errors.
+//   2. A machine must not use clocks, threads, files, sockets, random numbers, global variables,
+//      floating point, or the iteration order of a hash table.
+//   3. apply() may reject a command or assert, but it never fails for a local reason such as I/O.
 //   4. Equal state gives equal digest() and equal snapshot bytes on every replica.
 //
 // There are two interfaces. A service implements a class that satisfies the concept Machine
@@ -83,15 +84,15 @@ class Yielder {
 enum class Effort : uint8_t {
   kShort,  // runs without a pause, and stays within kCommandWorkMax
   kLong,   // may run for long, and lets the event loop run through ApplyContext::yielder
-  // The result may differ between replicas, so only the leader executes the command, speculatively.
-  // A replacement command that reproduces its effects is logged.
+  // The command could give different results on different replicas, so only the leader executes it,
+  // speculatively. The leader then logs a replacement command that reproduces the effects.
   kSpeculative,
 };
 
 // The result of a speculative execution.
 struct SpeculationResult {
-  std::string command = {};  // the replacement to log
-  std::string answer = {};   // the answer that the replacement will return
+  std::string command = {};  // the command to log in place of the original
+  std::string answer = {};   // the answer that applying `command` will return
   bool changes = false;      // if false, nothing need be logged: `answer` can be served like a read
 };
 
@@ -102,10 +103,10 @@ struct SpeculationResult {
 // which advances only while one leader measures time with its monotonic clock. It may lag behind
 // real time, but is never ahead of it.
 //
-// `token_floor` keeps fencing tokens increasing when a backup is restored. It is zero until then,
-// and afterwards the time of the restore in microseconds, which exceeds every token of the earlier
-// cluster. `index` already includes it. A token that is not derived from `index` must also be
-// larger than `token_floor`.
+// `token_floor` keeps fencing tokens increasing when a backup is restored. In a cluster that was
+// never restored, the floor is zero. After a restore, the floor is the time of the restore in
+// microseconds, which exceeds every token of the earlier cluster. The floor is already included in
+// `index`. A token that is not derived from `index` must also be larger than `token_floor`.
 struct ApplyContext {
   Stamp at;
   Index index;
@@ -116,8 +117,8 @@ struct ApplyContext {
   [[nodiscard]] Stamp measured() const { return at - leapt; }
 };
 
-// Gives a state machine access to the client heartbeats that renew its leases. Only the leader has
-// them, in memory: they are not written to the log.
+// Gives a state machine access to the client heartbeats that renew its leases. Heartbeats are kept
+// only in the leader's memory, and are not written to the log.
 class Heard {
  public:
   virtual ~Heard() = default;
@@ -146,7 +147,7 @@ class SnapshotSource {
  public:
   virtual ~SnapshotSource() = default;
   // Appends about `bytes_target` bytes to `out`. It may append fewer, or none, to bound the time of
-  // one call. Returns false when the image is complete.
+  // one call. Returns false when the snapshot is complete.
   virtual bool next(size_t bytes_target, std::string& out) = 0;
 };
 
@@ -154,21 +155,21 @@ class SnapshotSource {
 class Hosted {
  public:
   virtual ~Hosted() = default;
-  // Decodes and applies a command, and appends the encoded answer, unless `answer` is null because
-  // no client waits. A command over the limits is refused in the same way on every replica. Returns
-  // false if this release does not know the command: then nothing was done, and the replica must
-  // stop.
+  // Decodes and applies a command, and appends the encoded answer to `answer`. `answer` is null if
+  // no client is waiting. Every replica rejects a command that exceeds the limits in the same way.
+  // Returns false, without changing anything, if this release does not know the command. The
+  // replica must then stop.
   virtual bool apply(std::string_view command, const ApplyContext& context,
                      std::string* answer) = 0;
   // If apply() has returned false for a command, this returns the reason, for the error message.
   [[nodiscard]] virtual std::string why_unknown(std::string_view) const { return {}; }
   [[nodiscard]] virtual Effort effort_of(std::string_view) const { return Effort::kShort; }
-  // Speculative execution runs the commands of a batch before it is proposed, and then undoes them.
-  // Between begin_speculation() and end_speculation(), nothing else may change, freeze or read the
-  // machine. speculate() is called for each command of the service in order, and fills `result` for
-  // those of Effort::kSpeculative. The command in `result` is logged instead of the original. It is
-  // valid only for the state and timestamp seen during the speculation; otherwise it fails with
-  // kUnavailable and has no effect.
+  // Speculative execution runs the commands of a batch before the batch is proposed, and then
+  // undoes their changes. Between begin_speculation() and end_speculation(), nothing else may
+  // change, freeze or read the machine. speculate() is called for each command of the service in
+  // order, and fills `result` for those of Effort::kSpeculative. The command in `result` is logged
+  // instead of the original. If this replacement is applied to another state or at another
+  // timestamp than the speculation saw, it fails with kUnavailable and has no effect.
   virtual void begin_speculation() {}
   virtual void speculate(std::string_view, const ApplyContext&, SpeculationResult&) {}
   virtual void end_speculation(Yielder*) {}

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// Namespaces follow folders, and code normally qualifies names from other folders. State machines
-// and their commands use the names of `state` and `verb` all the time, so this header imports those
-// names into their namespaces.
+// Lets state machines and their commands use the names of the namespaces `state` and `verb` without
+// qualification, because they need these names all the time. This is an exception: each folder has
+// its own namespace, and code normally qualifies names from other folders.
 #pragma once
 
 namespace quorate {

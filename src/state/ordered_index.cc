@@ -254,8 +254,8 @@ Ref OrderedIndex::make_separator(std::string_view left, std::string_view right) 
   return entries_.make(shortest, {});
 }
 
-// An insert at the end of the last leaf splits off only the new key, so that sequential inserts
-// leave full leaves behind.
+// Splits a full leaf, normally in half. After an insert at the end of the last leaf (`at_end`),
+// only the new key moves to the new leaf. So inserts in ascending order produce nearly full leaves.
 OrderedIndex::Split OrderedIndex::split_leaf(Leaf& left, bool at_end, const Fences& fences) {
   const size_t middle = at_end ? kSlots - 1 : kSlots / 2;
   auto* const right = new Leaf;
@@ -356,9 +356,9 @@ void OrderedIndex::merge_child(Inner& parent, size_t child, const Fences& fences
   parent.sizes[first] += parent.sizes[first + 1];
   std::memmove(parent.sizes + first + 1, parent.sizes + first + 2,
                (parent.count - first) * sizeof(uint32_t));
-  // The merged node covers a wider key range, so its common prefix may be shorter. Recompute the
-  // prefix and the cached bytes of every key (`heads`); the merge did not copy those of the right
-  // node.
+  // The merged node covers a wider key range, so its common prefix may be shorter. set_prefix()
+  // also rebuilds `heads` (four cached bytes per key). That is always necessary, because the right
+  // node's `heads` were not copied.
   const Fences around = fences_of(parent, first, fences);
   left->is_open = is_open(around);
   set_prefix(*left, prefix_of(*left, around));

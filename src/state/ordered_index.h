@@ -1,23 +1,23 @@
 // SPDX-License-Identifier: Apache-2.0
 // OrderedIndex: entries in the order of their keys; a B+-tree that takes eight bytes per entry.
 //
-// Keys stay in their entries. For each key, a node stores a reference and a `head`: the four bytes
-// that follow the node's common prefix. A search compares heads, and reads an entry only if they
-// are equal.
+// The tree does not copy the entries' keys. For each key, a tree node stores a reference to the
+// entry and a `head`: the four key bytes after the prefix that all keys of the node share. A search
+// compares heads first, and reads the full key only if the heads are equal.
 //
 // A node's "fences" are the two separators in its ancestors that bound its keys from below and
-// above. Every key between two strings shares their common prefix, so a search can skip that
-// prefix. The prefix changes only in a split or merge. The first and the last node of each level
-// lack one fence ("open" nodes), and use the common prefix of their own keys instead. A search must
-// check that prefix first, and an insert may shorten it.
+// above. If both fences begin with the same prefix, so does every key between them, and a search
+// can skip that prefix. The prefix changes only in a split or merge. The first and the last node of
+// each level lack one fence ("open" nodes), and use the common prefix of their own keys instead. In
+// an open node, a search must check the prefix first, and an insert may shorten the prefix.
 //
 //   inner   [ sep 1 | sep 2 | ... ]         separators are entries without a record, as short
 //          /        |        \              as possible
 //   leaf [k k k]<->[k k k]<->[k k k]
 //
 //   1. The keys of a node ascend strictly; child i holds keys k with sep(i) <= k < sep(i+1).
-//   2. node.prefix is the length of the common prefix of its fences; where one is missing, at most
-//      that of the node's own keys.
+//   2. node.prefix is the length of the common prefix of the node's fences. In an open node, it
+//      is at most the length of the common prefix of the node's own keys.
 //   3. Every node has room for one more key when an insert begins.
 //   4. An inner node stores the number of entries below each child, so rank() takes O(log n).
 #pragma once
@@ -36,7 +36,7 @@ class OrderedIndex {
     uint32_t prefix = 0;
     uint16_t count = 0;
     bool is_leaf = true;
-    // True for the first or last node of a level, which lacks a bounding separator.
+    // True for the first or last node of a level. Its key range is unbounded on at least one side.
     bool is_open = true;
     uint32_t heads[kSlots];
     Ref refs[kSlots];
@@ -56,7 +56,8 @@ class OrderedIndex {
     Cursor() = default;
     [[nodiscard]] bool valid() const { return leaf_ != nullptr; }
     [[nodiscard]] Ref ref() const { return leaf_->refs[at_]; }
-    // For prefetching: returns the entry three positions ahead, or the last entry of this leaf.
+    // For prefetching: returns the entry three positions ahead. If the leaf ends before that
+    // position, returns the leaf's last entry.
     [[nodiscard]] Ref ref_ahead() const {
       return leaf_->refs[std::min<size_t>(at_ + 3, leaf_->count - 1u)];
     }
@@ -75,8 +76,9 @@ class OrderedIndex {
   void insert(Ref ref);
   // Removes the key and returns its entry. REQUIRES: the entry exists and has not been freed.
   Ref erase(std::string_view key);
-  // Prefetching works in stages. prefetch() fetches the root node. Called a little later,
-  // prefetch_leaf() fetches the root's arrays if the root is a leaf.
+  // These load memory into the CPU cache ahead of a search. Call prefetch() first, to load the root
+  // node. A little later, call prefetch_leaf(), which loads the rest of the root node (its arrays)
+  // if the root is a leaf.
   void prefetch() const { fetch_ahead(root_); }
   void prefetch_leaf() const {
     if (root_ != nullptr && root_->is_leaf) {
@@ -131,8 +133,8 @@ class OrderedIndex {
     uint32_t sizes[kSlots + 1];
   };
   // The two separator keys that bound a node: low <= key < high. At the edge of the tree, the
-  // missing bound is kNone. Only splits and merges need the actual keys, so this holds just their
-  // references.
+  // missing bound is kNone. The bounds are references and not strings, because only splits and
+  // merges need to read these keys.
   struct Fences {
     Ref low = Slab::kNone;
     Ref high = Slab::kNone;

@@ -26,8 +26,8 @@ struct Origin {
   NodeId node;         // the node that answered
 };
 
-// `answer` is the machine's own encoding, valid during the call only; it is empty if `status` is
-// not ok.
+// The completion callback of a command or query. `answer` is the state machine's encoded response,
+// and is valid only during the callback. It is empty if `status` is an error.
 using Done = UniqueFunction<void(const Status& status, std::string_view answer, const Origin&)>;
 
 struct Command {

@@ -6,8 +6,9 @@
 
 namespace quorate::state {
 
-// A successful answer may contain errors, such as those of single operations in a batch. If it
-// includes their messages, it begins with this byte instead of Code::kOk; see encode_ok().
+// A successful answer may contain errors, such as those of single operations in a batch. An answer
+// that includes the messages of these errors begins with this byte instead of Code::kOk; see
+// encode_ok().
 static constexpr uint8_t kOkWithWords = 0x40;
 // This bit is set in an error's code byte if a Reason byte follows.
 static constexpr uint8_t kWithReason = 0x80;

@@ -6,8 +6,8 @@
 // host<M>() converts a typed machine to Hosted: decode the command, apply, encode the answer. Every
 // service's encoded answer begins with its status, so that refusals have the same form everywhere:
 //
-//   answer = code u8, then if the code is kOk the bytes of the service, else perhaps a reason u8,
-//            message bytes and perhaps bytes of the service
+//   success = code u8 (kOk), the service's payload
+//   failure = code u8, optional reason u8, message bytes, optional payload of the service
 #pragma once
 
 #include <array>
@@ -113,8 +113,8 @@ void encode_status(const Status& status, std::string& out);
 [[nodiscard]] Status decode_status(Reader& reader);
 
 // Writes the status of a successful answer. Such an answer may still contain errors, for example
-// those of single operations in a batch. `words` holds their message texts, which are kept apart so
-// that without_words() can strip them.
+// those of single operations in a batch. `words` holds the messages of those errors. They are
+// stored separately, so that without_words() can strip them.
 void encode_ok(std::string_view words, std::string& out);
 // Returns the messages written by encode_ok(); empty if there are none or they were stripped.
 [[nodiscard]] std::string_view words_of(std::string_view answer);
@@ -125,8 +125,8 @@ void encode_ok(std::string_view words, std::string& out);
 // Returns the status code of an encoded answer.
 [[nodiscard]] Code code_of(std::string_view answer);
 
-// Encodes a query that every service understands. For each subject, such as a queue, it returns how
-// many blocked clients could continue now (Hosted::ready()).
+// Encodes a query that asks how many blocked clients could continue now (Hosted::ready()). Each
+// subject names an object that clients wait for, such as a queue. All services support this query.
 //
 //   query  = 0xff, subjects: count varint, bytes each
 //   answer = status, count varint each, in the same order
@@ -323,14 +323,14 @@ class Registry {
  public:
   using Factory = std::function<std::unique_ptr<Hosted>()>;
 
-  // `level` is the format level of the machines that will be added.
+  // `level` is the newest data format version that the registered machines support.
   explicit Registry(uint8_t level = kFormatLevel) : level_(level) {}
   [[nodiscard]] uint8_t level() const { return level_; }
 
-  // REQUIRES: `id` is not kNode and was not added.
+  // Registers a service. REQUIRES: `id` is not kNode and is not registered yet.
   void add(ServiceId id, Factory factory);
   [[nodiscard]] bool has(ServiceId id) const;
-  // Creates a new, empty machine. REQUIRES: has(id).
+  // Creates an empty state machine for the service. REQUIRES: has(id).
   [[nodiscard]] std::unique_ptr<Hosted> make(ServiceId id) const;
   // A machine that is always empty, for reads of services without any data. REQUIRES: has(id).
   [[nodiscard]] const Hosted& empty(ServiceId id) const;

@@ -27,8 +27,8 @@ namespace quorate::state {
 // The leader cancels a restore if the client sends no further step for this long.
 inline constexpr Duration kRestoreTimeout = Duration::seconds(300);
 
-// One step of a restore, logged as a command for ServiceId::kNode. The encoding begins with the
-// Kind. Its values start at 1, because 0 identifies ExpireSessions, the other command of kNode.
+// One step of a restore, logged as a command for ServiceId::kNode. The first byte of the command is
+// the Kind. No Kind is 0, because a first byte of 0 identifies the command ExpireSessions.
 struct RestoreStep {
   enum class Kind : uint8_t { kBegin = 1, kLoad = 2, kCommit = 3, kCancel = 4 };
 
@@ -36,8 +36,8 @@ struct RestoreStep {
   uint64_t id = 0;       // chosen at random by the client; the same in all steps of a restore
   uint64_t offset = 0;   // for kLoad: the position of `bytes` in the image
   bool is_last = false;  // for kLoad: the image ends after `bytes`
-  // For kBegin: if true, only the users and API tokens of the backup are added to the meta group.
-  // Each group keeps its data, and need not be empty. The commit still raises the lower bound for
+  // For kBegin: if true, only the backup's users and API tokens are restored. Each group keeps its
+  // data, and need not be empty. As in a full restore, the kCommit step raises the lower bound for
   // new fencing tokens (ApplyContext::token_floor).
   bool only_users = false;
   std::string_view bytes = {};

@@ -7,6 +7,8 @@
 // group's epoch changes through a log entry, so every request is ordered before or after the
 // change.
 //
+// A request with the prefix is encoded as follows; struct Routing explains the fields.
+//
 //   routed = 0xfe, owner u8, subject varint, epoch varint, the command or query
 #pragma once
 
@@ -31,7 +33,7 @@ struct Routing {
 // Appends the routing prefix of a request, or nothing if routing.none().
 void begin_routed(const Routing& routing, std::string& out);
 
-// Removes the routing prefix from `body`, if it has one, and returns it.
+// Removes the routing prefix, if any, from `body`, and returns the decoded prefix.
 [[nodiscard]] Routing take_routing(std::string_view& body);
 [[nodiscard]] inline std::string_view without_routing(std::string_view body) {
   (void)take_routing(body);

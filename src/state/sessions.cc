@@ -138,9 +138,9 @@ ApplyContext Sessions::foreseen(const ApplyContext& context) const {
           leaps ? leapt_ + (context.at - leader_since_) : leapt_, nullptr, token_floor_};
 }
 
-// `leapt_`, the sum of all clock jumps at leader changes, must never decrease as seen by a state
-// machine. The machines from the backup have already seen the backup's sum, so continue with the
-// larger of the two sums.
+// Records that the group was restored from a backup. `leapt_` is the sum of all clock jumps at
+// leader changes, and a state machine must never see it decrease. The restored state machines have
+// seen the backup's value, so keep the larger of that value and the current one.
 void Sessions::note_restore(uint64_t id, const Sessions& restored, Stamp at) {
   leapt_ = std::max(leapt_, restored.leapt_);
   store_leap();
@@ -266,9 +266,10 @@ void Sessions::keep_by_key(const BatchCommand& command, const ApplyContext& cont
   keyed_.add(due, key);
 }
 
-// Enforces the limits on stored answers by dropping the oldest ones before they expire. Above
-// kKeyedAnswersMax, an answer is dropped only if it is at least kKeyedAnswerMillisMin old. Above
-// kSessionBytesMax, any answer is dropped, and then sessions are closed if that is not enough.
+// Enforces the limits on stored answers by dropping the oldest before they expire. If there are
+// more than kKeyedAnswersMax answers, they are dropped once they are kKeyedAnswerMillisMin old. If
+// the table is larger than kSessionBytesMax, answers are dropped regardless of their age. If the
+// table is still too large without any answers, sessions are closed.
 void Sessions::make_room(Stamp now) {
   constexpr Duration kAheadOfTime =
       Duration::millis(limits::kKeyedAnswerMillis - kKeyedAnswerMillisMin);
@@ -347,7 +348,8 @@ void Sessions::expire(const ExpireSessions& command, const ApplyContext& context
   }
 }
 
-// Removes the session that expires first, with its slots. Returns the number of removed records.
+// Removes the session that expires first, and the records that deduplicate its commands (slots).
+// Returns the number of removed records.
 size_t Sessions::close_first_due() {
   const size_t before = table_.size();
   const SessionId id(big_endian_at(leases_.first_item(), 1));
@@ -393,8 +395,8 @@ Status Sessions::restore_piece(std::string_view piece) { return table_.restore_p
 
 Status Sessions::restore_end() { return table_.restore_end(); }
 
-// Validates one record of a snapshot and adds it to the expiry queues. The snapshot's digest is
-// only verified at its end, so the record may contain anything.
+// Validates one record of a snapshot and adds it to the expiry queues. The record may be corrupt,
+// because the snapshot's digest is verified only after all records have been read.
 bool Sessions::on_restored(std::string_view key, std::string_view record) {
   constexpr size_t kIdBytes = sizeof(uint64_t);
   Reader reader(record);

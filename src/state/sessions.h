@@ -14,11 +14,11 @@
 //
 // The client chooses the key, so an unknown key does not prove that the request is new: its answer
 // may have been dropped. An answer is normally kept for ten minutes. If there are more than
-// limits::kKeyedAnswersMax answers, it is kept for half a minute, which is longer than clients
-// retry. If the answers exceed kSessionBytesMax, it is dropped even sooner. A retry may state the
-// time since its first attempt (repeated()). The group then refuses the retry if an answer of that
-// age may have been dropped (see record "f" below). Without this information, a retry whose answer
-// was dropped is executed again.
+// limits::kKeyedAnswersMax answers, the retention falls to half a minute, which is still longer
+// than clients retry. If their total size exceeds kSessionBytesMax, answers are dropped even
+// sooner. A retry may state the time since its first attempt (repeated()). The group then refuses
+// the retry if an answer of that age may have been dropped (see record "f" below). A retry that
+// does not state its age is executed again if its answer was dropped.
 //
 // Error messages are not stored, because they may differ between replicas of different releases. A
 // retry gets the same code, with the default text from base/status.h.
@@ -57,23 +57,24 @@
 
 namespace quorate::state {
 
-// Returns the key for a client's idempotency key `name`. Users choose names independently, such as
-// order numbers, so a name is only unique within its scope: the user and the kind of request. All
-// nodes must compute the same key, because a retry may go to another node.
+// Derives the internal deduplication key from a client's idempotency key `name`. Two users may
+// choose the same name, such as an order number. So the result also depends on `scope`: the user
+// and the kind of request. All nodes must compute the same key, because a retry may go to another
+// node.
 [[nodiscard]] CommandKey scoped_key(std::initializer_list<std::string_view> scope,
                                     std::string_view name);
-// Returns `key` marked as a retry of the given age, so that the group can refuse the retry if it
-// may have forgotten the first attempt. `since` must be an upper bound on the time from the first
-// attempt until the retry is applied. The age is stored in the key's last three bytes, which are
-// zero in CommandKey::of(). If the key already has a larger age, that is kept.
+// Returns a copy of `key` that records the age of a retry, `since`. The group refuses the retry if
+// it may already have dropped answers of that age. `since` must be an upper bound on the time from
+// the first attempt until the retry is applied. The age is stored in the key's last three bytes,
+// which are zero in CommandKey::of(). If the key already has a larger age, the larger age is kept.
 [[nodiscard]] CommandKey repeated(const CommandKey& key, Duration since);
 // Returns the age that repeated() has stored in the key, or zero if there is none.
 [[nodiscard]] Duration age_of(const CommandKey& key);
 
 // Caches the latest answer for each slot of a session (slots.h), so that a command resent by a node
-// gets its original answer. Every replica fills the cache while applying commands, but it is not
-// part of digests or snapshots. When it exceeds limits::kSessionBytesMax, the older half is
-// dropped.
+// gets its original answer. Every replica fills the cache while applying commands. Digests and
+// snapshots do not include the cache. When the cache exceeds limits::kSessionBytesMax, the older
+// half of the answers is dropped.
 class SlotAnswers {
  public:
   void keep(SessionId session, const SlotUse& use, std::string_view answer);
@@ -119,13 +120,13 @@ class Sessions : private Table::RestoreObserver {
     Status refusal;
   };
 
-  // Must be called for a new leader's first entry. The time from that entry's timestamp to the
-  // timestamp of the next command may be a clock jump, so it is added to ApplyContext::leapt and
-  // does not count as elapsed.
+  // Must be called for a new leader's first entry. The new leader's clock may differ from the old
+  // leader's. So the time between this entry and the next command counts as a clock jump
+  // (ApplyContext::leapt), not as elapsed time.
   void on_new_leader(const ApplyContext& context);
-  // Returns a copy of `context` completed with the sum of clock jumps (`leapt`) and the lower bound
-  // for fencing tokens (`token_floor`). Call it for each log entry that has commands, and pass the
-  // result to the functions below.
+  // Returns the context in which commands are applied. It extends `context` with the sum of the
+  // clock jumps at leader changes (`leapt`) and the lower bound for fencing tokens (`token_floor`).
+  // Call it for each log entry that has commands, and pass the result to the functions below.
   [[nodiscard]] ApplyContext attended(const ApplyContext& context) {
     if (leader_since_ != Stamp()) {
       count_leap(context.at);
@@ -137,7 +138,8 @@ class Sessions : private Table::RestoreObserver {
   // reject it. REQUIRES: the command has a session or an idempotency key.
   [[nodiscard]] Verdict admit(const BatchCommand& command, const ApplyContext& context,
                               std::string& answer) const;
-  // A read-only version of attended(), for executing a command speculatively before it is logged.
+  // Returns the context for executing a command speculatively, before it is logged. The result is
+  // the same as that of attended(), but no clock jump is recorded in the state.
   [[nodiscard]] ApplyContext foreseen(const ApplyContext& context) const;
   // True if admit() would return kRun now. REQUIRES: as for admit().
   [[nodiscard]] bool would_run(const BatchCommand& command, const ApplyContext& context) const;
@@ -155,7 +157,7 @@ class Sessions : private Table::RestoreObserver {
   [[nodiscard]] bool was_restored_by(uint64_t id) const;
 
   // Returns when the next session or stored answer expires, on the leader's clock. Stored deadlines
-  // exclude the clock jumps at leader changes, so these are added here.
+  // exclude the clock jumps at leader changes, so the sum of the jumps is added here.
   [[nodiscard]] Stamp next_due() const {
     const Stamp next = first_due();
     return next == Stamp::never() ? next : next + leapt_;
@@ -201,8 +203,8 @@ class Sessions : private Table::RestoreObserver {
   Due leases_;                // every session
   Due keyed_;                 // every keyed answer, by its age
   SlotAnswers slot_answers_;  // not part of the replicated state
-  // The sum of all clock jumps at leader changes, and the timestamp of a new leader's first entry.
-  // Both are stored in table_ (record "t"), and cached here because every command needs them.
+  // `leapt_` is the sum of all clock jumps at leader changes. It and `leader_since_` are cached
+  // copies of the record "t" in table_, because every command needs them.
   Duration leapt_;
   Stamp leader_since_;  // timestamp of a new leader's first entry; zero once a command has followed
   uint64_t token_floor_ = 0;  // from the record "r"

@@ -226,8 +226,8 @@ void Slab::compact(const OnMoved& on_moved) {
 size_t Slab::evacuate(uint32_t number, const OnMoved& on_moved) {
   const uint16_t size_class = chunks_[number].size_class;
   const size_t bytes = bytes_of(size_class);
-  // Take the chunk off the list of chunks with free space, so that allocate() cannot choose it as
-  // the target.
+  // Take the chunk off the list of chunks with free space, so that its blocks are not moved back
+  // into the same chunk.
   unlink(number);
   std::vector<Ref> moved;
   for (const uint16_t block : live_blocks(chunks_[number])) {

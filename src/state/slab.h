@@ -78,12 +78,13 @@ class Slab {
   void free(Ref ref, size_t bytes);
   void clear();
 
-  // True if much memory is unused, and compact() has not yet tried to free it.
+  // True if compact() should be called: either a pass is unfinished, or blocks that were freed
+  // since the last pass have left much memory unused.
   [[nodiscard]] bool wants_compaction() const {
     return next_to_compact_ != 0 || (freed_bytes_ > kUnusedBytesMin && is_sparse());
   }
-  // Called by compact() for each block that it moves. It must update all references to the block.
-  // Both copies are readable during the call.
+  // compact() calls this callback for each moved block. The callback must update all references to
+  // the block. The old and the new copy are both readable during the call.
   using OnMoved = std::function<void(Ref from, Ref to)>;
   // Defragments by moving blocks out of sparsely used chunks. Each call takes a few milliseconds,
   // and continues where the previous call stopped.
@@ -188,7 +189,8 @@ class Slab {
   uint32_t narrow_chunks_ = kNarrowChunks;
 };
 
-// Entries: stores a key and its record in one Slab block. The indexes of a Table point to these.
+// Entries: stores each key together with its record in one Slab block, called an entry. The indexes
+// of a Table point to entries.
 //
 //   entry = key length u24, record length u24, key, record
 
@@ -215,8 +217,8 @@ class Entries {
     return ref;
   }
 
-  // Replaces the record in place. Returns false if it needs a block of another size. REQUIRES:
-  // `record` does not point into this entry.
+  // Replaces the record in place. Returns false if the new record needs a block of a different
+  // size. REQUIRES: `record` does not point into this entry.
   [[nodiscard]] bool assign(Ref ref, const RecordParts& record) {
     char* const at = slab_.at(ref);
     const Sizes sizes = sizes_at(at);

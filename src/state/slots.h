@@ -8,7 +8,7 @@
 // delayed duplicate, however many commands are in flight and in whatever order they arrive. The
 // sessions of NFS 4.1 work the same way.
 //
-//   sequence = generation, slot (18 bits), is_repeat (1 bit)
+// A command's sequence number packs, from high to low bits: generation, slot (18), is_repeat (1).
 #pragma once
 
 #include <cstdint>
@@ -18,9 +18,9 @@
 
 namespace quorate::state {
 
-// A caller puts this value in Command::session to make the node retry the command until it is
-// applied exactly once. The node replaces it with its own session id. Such commands may be applied
-// in any order.
+// A caller puts this placeholder in Command::session to get automatic retries with exactly-once
+// semantics. The node replaces the placeholder with the node's session id. Commands that are sent
+// this way may be applied in any order.
 inline constexpr SessionId kOwnSession{UINT64_MAX};
 
 // Turns a random number into a session id that is neither zero nor kOwnSession.
@@ -34,8 +34,9 @@ struct SlotUse {
 
   uint32_t slot = 0;
   uint64_t generation = 0;
-  // True if the command is a retry. A retry must be logged even if it changes no data: logging
-  // marks the command as done, so a delayed earlier attempt is not executed when it arrives.
+  // True if the command is a retry. A retry must go into the Raft log even if it changes no data,
+  // so that the group records the command as done. Without that record, the original request could
+  // arrive late and still be executed.
   bool is_repeat = false;
 
   [[nodiscard]] static constexpr SlotUse of(uint64_t sequence) {

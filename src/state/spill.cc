@@ -186,7 +186,8 @@ void Spill::release() {
   }
 }
 
-// Frees the parts of a block that only the removed item used.
+// Frees the space of a removed item: the whole block if it is now empty, or else the unused pages
+// of the block in its file.
 void Spill::remove_now(const Spilled& item) {
   const auto found = blocks_.find(number_of(item));
   if (found == blocks_.end()) {
@@ -312,9 +313,9 @@ void Spill::written(uint64_t number, bool is_written) {
   if (block.items == 0 && !is_held_) {
     drop(found);
   } else if (block.items == 0) {
-    // The block is empty, but cannot be dropped while a snapshot is in progress. When the snapshot
-    // ends, release() cleans up only the blocks that have an item in removed_. This block may have
-    // become empty before the snapshot began, so add a dummy item for it.
+    // An empty block cannot be dropped while a snapshot is in progress, so release() must drop it
+    // afterwards. release() visits only the blocks that have an item in removed_. A block that
+    // became empty before the snapshot began has no such item, so add a dummy item.
     removed_.push_back({.address = address_of(number), .bytes = 1});
   }
 }

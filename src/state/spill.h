@@ -68,10 +68,10 @@ class Spill {
   // synchronous because the event loop does not run.
   enum class When : uint8_t { kNow, kRestoring };
   void put(const Spilled& item, std::string_view bytes, When when = When::kNow);
-  // Must be called after the last put() of a restore. `end` is the address from which place() will
-  // continue. If the block at that address is in a file, it is read back into memory: new items
-  // will be added to it, and parts of its file range may be discarded, after which they must not be
-  // written again.
+  // Must be called after the last put() of a restore. `end` is the address of the next item. If the
+  // block at that address is in a file, this function reads it back into memory so that items can
+  // be added. They cannot be added in the file, because parts of the block's file range may get
+  // discarded, and a discarded range must not be written again.
   void end_restore(uint64_t end);
   void remove(const Spilled& item);
   void clear();
@@ -148,8 +148,8 @@ class Spill {
   std::map<uint64_t, uint32_t> files_;  // the number of blocks in each file
   uint64_t memory_bytes_ = 0;
   uint64_t file_bytes_ = 0;
-  // After a failed write, no further write is attempted until SpillBudget::bytes reaches this
-  // value.
+  // After a failed file write, spilling pauses until the memory in use (SpillBudget::bytes) has
+  // grown to this many bytes.
   uint64_t retry_at_ = 0;
   bool is_held_ = false;
   std::vector<Spilled> removed_;  // removals deferred until release()

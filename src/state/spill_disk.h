@@ -18,8 +18,8 @@
 
 namespace quorate::state {
 
-// The memory budget that the spills of all state machines on a node share. Above `bytes_max`, they
-// move data to files.
+// A node-wide memory budget for the data that state machines can spill to disk. Above `bytes_max`,
+// such data is moved to files.
 struct SpillBudget {
   uint64_t bytes_max = 0;
   uint64_t bytes = 0;    // in memory
@@ -27,7 +27,7 @@ struct SpillBudget {
   uint64_t in_files = 0;
 };
 
-// The files behind one Spill, presented as a single range of byte addresses.
+// The files that hold the data of one Spill (spill.h), addressed as a single range of bytes.
 class SpillArea {
  public:
   // The address range of one file. File n begins at address n * kFileBytes.

@@ -60,7 +60,8 @@ class Table::Source final : public SnapshotSource {
     return live.valid() && live.key() <= table_.freeze_->last_key;
   }
 
-  // Writes one key to the snapshot. If it has changed since freeze(), `aside` has its old state.
+  // Writes one key to the snapshot. If the key has changed since freeze(), its old state is read
+  // from `aside`.
   void step(Cursor& live, Cursor& aside, std::string& out) {
     Freeze& freeze = *table_.freeze_;
     const bool from_aside = aside.valid() && (!is_old(live) || aside.key() <= live.key());

@@ -1,19 +1,20 @@
 // SPDX-License-Identifier: Apache-2.0
-// Table: the state of a machine: an ordered map from byte keys to byte records, made for millions
-// of entries.
+// Table: an ordered map from byte keys to byte records that holds the data of a state machine. It
+// is designed for millions of entries.
 //
 // Every service keeps its state in Tables, so that none needs its own snapshot, digest or metrics:
 //   - lookups use a hash index, ranges an ordered index; both have 4-byte references;
 //   - no step takes longer as the table grows: indexes grow by a bucket or a node at a time;
 //   - a snapshot is written in chunks while the table changes (copy-on-write): before an entry
 //     that the snapshot has not reached is changed, its old record is saved in a side table;
-//   - the digest is updated with each change and does not depend on their order.
+//   - the digest is updated with each change and does not depend on the order of the changes.
 //
+// Invariants:
 //   1. digest() is the sum over all entries of a hash of key and record; 0 for an empty table.
-//   2. The image holds the entries in ascending order of keys: equal tables give equal images.
-//   3. During a freeze, each key between the cursor and the last key at freeze() is unchanged, or
-//      the side table has its old record or marks it as absent. Larger keys are new, so appending
-//      to a queue saves nothing in the side table.
+//   2. A snapshot holds the entries in ascending key order, so equal tables give equal snapshots.
+//   3. If a key changes before a snapshot in progress reaches it, the side table has the key's old
+//      state (its record, or "absent"). Keys above the snapshot's largest key are exempt, so
+//      appending to a queue adds nothing to the side table.
 //
 // Snapshot format (the "image"): the state machine's own header, if any; per entry (key length + 1)
 // varint, record length varint, key, record; at the end 0 varint, the count varint, the digest u64.
@@ -134,9 +135,9 @@ class Table {
     hash_.prefetch(hash);
     return hash;
   }
-  // These prefetch the memory that every insert uses, in two stages. prefetch_roots() fetches the
-  // top-level structures. Called a little later, prefetch_ends() fetches the free block and the
-  // leaf that they point to.
+  // These two functions prefetch the memory that every insert uses. Call prefetch_roots() first,
+  // for the top-level structures of the allocator and the indexes. Call prefetch_ends() a little
+  // later, for the free block and the B+-tree leaf that those structures point to.
   void prefetch_roots() const {
     entries_.prefetch_room();
     hash_.prefetch_root();
@@ -150,14 +151,14 @@ class Table {
     hash_.prefetch_entry(hash);
     order_.prefetch_first();
   }
-  // REQUIRES: found(). The view is valid until the next change.
+  // REQUIRES: place.found(). The result is valid until the table changes.
   [[nodiscard]] std::string_view record(const Place& place) const;
   [[nodiscard]] std::optional<std::string_view> find(std::string_view key) const;
 
   // Inserts or replaces a record. `record` must not point into the table.
   void put(const Place& place, const RecordParts& record);
   void put(std::string_view key, std::string_view record) { put(locate(key), {record, {}}); }
-  // REQUIRES: found().
+  // REQUIRES: place.found().
   void erase(const Place& place);
   // Returns true if the key existed.
   bool erase(std::string_view key);
@@ -211,8 +212,8 @@ class Table {
   [[nodiscard]] Cursor any_between(std::string_view begin, std::string_view end,
                                    uint64_t random) const;
 
-  // Makes each later change first save the old record in `journal`, so that it can be undone. Pass
-  // null to stop that.
+  // Turns on undo logging: from now on, each change first saves the old record in `journal`. Pass
+  // null to turn undo logging off.
   void set_journal(Journal* journal) { journal_ = journal; }
 
   [[nodiscard]] size_t size() const { return order_.size(); }
@@ -226,18 +227,18 @@ class Table {
   // Counts lookups and cursor steps (see kCommandWorkMax). It is not part of the replicated state.
   [[nodiscard]] uint64_t work() const { return work_; }
 
-  // Returns a source for a snapshot of the current state, which can be read while the table
-  // changes. There may be one source at a time, and it must not outlive the table, a clear() or a
-  // restore_begin(). `header` holds the machine's state outside the table.
+  // Starts a snapshot of the current state. The returned source can be read while the table
+  // changes. `header` holds the part of the state machine's state that is outside the table. Only
+  // one source may exist at a time. Destroy it before clear(), restore_begin() or ~Table().
   [[nodiscard]] std::unique_ptr<SnapshotSource> freeze(std::string header = {});
 
-  // Implemented by the machine whose table is restored, so that it can rebuild its derived data
-  // incrementally. The bytes have not been verified yet. Returning false rejects an invalid record,
-  // and with it the whole image.
+  // Lets a state machine rebuild its derived data record by record while its table is loaded from a
+  // snapshot. The callbacks receive unverified bytes. If a callback returns false, the whole
+  // snapshot is rejected.
   class RestoreObserver {
    public:
     virtual ~RestoreObserver() = default;
-    // Empties the machine and its table. Also called after a failure.
+    // Must empty the state machine and its table. Called when a restore begins and when it fails.
     virtual void restore_begin() = 0;
     [[nodiscard]] virtual bool on_header(std::string_view) { return true; }
     [[nodiscard]] virtual bool on_restored(std::string_view key, std::string_view record) = 0;

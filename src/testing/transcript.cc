@@ -250,8 +250,8 @@ void check_transcript(const fs::path& path, Script& script) {
   if (differences.empty()) return;
   if (!must_rewrite()) {
     ADD_FAILURE_AT(path.c_str(), 1)
-        << "the transcript and the code differ (- expected, + actual; ./dev test --rewrite takes "
-           "the actual)\n"
+        << "the transcript and the code differ (- expected, + actual; ./dev test --rewrite saves "
+           "the actual output as the expected output)\n"
         << differences;
   } else if (!write_all(path, render_transcript(transcript))) {
     ADD_FAILURE_AT(path.c_str(), 1) << "cannot rewrite " << path.string();

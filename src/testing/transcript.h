@@ -37,7 +37,8 @@ namespace quorate::testing {
 // Line: one parsed input line of a transcript.
 //
 //   put "a key" x=1 ttl=10s fast
-//   verb ^   ^ args[0]      ^ args[1]; options: x -> "1", ttl -> "10s"
+//
+// Here the verb is "put", the args are "a key" and "fast", and the options are x and ttl.
 //
 // Words are separated by blanks. Double quotes keep blanks together and allow \" \\ \n \r \t \0
 // and \xHH; a word that starts with a quote is never an option. An option is key=value with a key
@@ -87,8 +88,8 @@ class Script {
   Script& operator=(const Script&) = delete;
   virtual ~Script() = default;
 
-  // Executes one line and returns its output. A missing final newline is added.
-  // An unknown verb or a bad argument is a ScriptError, which becomes "error: ..." in the output.
+  // Executes one input line and returns its output, which need not end with a newline. Throw
+  // ScriptError for an unknown command or a bad argument. The runner prints it as "error: ...".
   virtual std::string run(const Line& line) = 0;
 };
 

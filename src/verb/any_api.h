@@ -29,8 +29,8 @@ struct VerbInfo {
   // True if the service keeps all objects of a scope, such as all locks of a lock domain, in one
   // Raft group.
   bool is_ordered_by_scope = false;
-  // Reads the operation's arguments from `source`, rejects unknown ones, and executes it. If the
-  // call blocks, returns an id with which give_up() can cancel it.
+  // Executes the operation with the arguments in `source`. Unknown arguments are an error. If the
+  // operation has to wait, returns an id that can be passed to give_up() to cancel it.
   uint64_t (*call)(AnyCalls& api, FieldSource& source, const CallOptions& options,
                    PrintableDone done) = nullptr;
   // Reads every argument from `source`, but does not execute the operation. schema.h uses this to
@@ -43,7 +43,7 @@ struct VerbInfo {
   [[nodiscard]] bool administers() const {
     return !is_query && (verb.rights & rights::kAdmin) != 0;
   }
-  // True if the verb deletes a whole range of data. The audit log records such calls too.
+  // True if the verb deletes a whole range of data. The audit log records such calls.
   [[nodiscard]] bool destroys() const {
     return !is_query && (verb.rights & rights::kDangerous) != 0;
   }
@@ -56,8 +56,8 @@ namespace detail {
 [[nodiscard]] bool read_arguments(MutableValue verb, FieldSource& source, PrintableDone& done);
 void deliver_answer(Printable answer, const Origin& origin, PrintableDone& done);
 
-// Wraps `done` in a callback that takes a typed answer. It depends only on the answer's type and is
-// not inlined, so verbs with the same type of answer share one copy of the code.
+// Wraps `done` in a callback that takes a typed answer. To keep the binary small, this function is
+// not inlined and is a template of the answer's type only, so that many verbs share one copy.
 template <class Answer>
 [[gnu::noinline]] OnAnswer<Answer> as_printable(PrintableDone& done) {
   return [done = std::move(done)](const Result<Answer>& answer, const Origin& origin) mutable {
@@ -155,14 +155,14 @@ class AnyApi {
   [[nodiscard]] std::span<const VerbInfo> verbs() const { return verbs_; }
 
   // Calls the verb with the arguments in `source`. `done` runs once, possibly before this function
-  // returns, unless the call is cancelled by passing the result to give_up().
+  // returns. To cancel the call, pass the returned id to give_up(); `done` then does not run.
   uint64_t call(const VerbInfo& verb, FieldSource& source, const CallOptions& options,
                 PrintableDone done) const {
     return verb.call(*api_, source, options, std::move(done));
   }
   void give_up(uint64_t call) const { api_->give_up(call); }
   [[nodiscard]] AnyCalls& calls() const { return *api_; }
-  // REQUIRES: M is the machine of this service.
+  // Returns the Api with its concrete type. REQUIRES: M is the state machine of this service.
   template <class M>
   [[nodiscard]] ApiOf<M>& typed() const {
     ASSERT(service_ == M::kService);

@@ -11,13 +11,13 @@
 // group, and proposes a command or runs a query. A query reads the local replica directly if its
 // read mode allows that.
 //
-// `done` runs exactly once, possibly before call() returns, unless the call is given up or the Api
-// is destroyed first. The string views in an answer are valid only while `done` runs, so copy the
-// strings themselves if you need them later. Everything runs on the loop of the Proposer, which
-// must outlive the Api.
+// The callback `done` runs exactly once, possibly before call() returns. It does not run if
+// give_up() cancels the call or the Api is destroyed first. The string views in an answer are valid
+// only while `done` runs, so copy the strings if you need them later. Everything runs on the loop
+// of the Proposer, which must outlive the Api.
 //
-// A verb that runs in steps, waits, or queries all groups declares that with a method (call.h). The
-// Api keeps its own copy of the strings of such a verb.
+// By defining optional methods (listed in call.h), a verb can span several log entries, block until
+// it has a result, or query all groups. The Api keeps its own copy of the strings of such a verb.
 #pragma once
 
 #include <memory>
@@ -40,8 +40,8 @@
 
 namespace quorate::verb {
 
-// AnyCalls: the interface that the Apis of all services have in common. Its owner must call poll()
-// (see Polled), which drives the retries and timeouts of blocked clients.
+// AnyCalls: the base class of every service's Api. The owner of an Api must call poll() (see
+// Polled), which drives the retries and timeouts of blocked clients.
 class AnyCalls : public Polled {
  public:
   // Cancels the wait of a client that has disconnected. Its `done` is never called.
@@ -109,10 +109,10 @@ class ApiBase : public AnyCalls {
   std::string scratch_;  // reused, so that encoding a command does not allocate
 };
 
-// M is the service's state machine. It declares its service id (kService) and the variants of its
-// verbs (Command, Query, Answer). If some commands accept a fencing token, M::Fenced is a command
-// that holds the token and one of those commands in `op`. If all names of a scope, such as a lock
-// domain, are stored in one group, M declares kScopesLiveTogether.
+// M is the service's state machine. It must declare its service id (kService) and the variant types
+// Command, Query and Answer. Two more members are optional. M::Fenced is a wrapper command that
+// adds a fencing token to the command in its field `op`. M::kScopesLiveTogether says that all names
+// of a scope, such as a lock domain, are stored in one group.
 template <class M>
 class Api : public ApiBase {
  public:
@@ -414,10 +414,10 @@ std::shared_ptr<typename Api<M>::template Kept<V>> Api<M>::keep(const V& verb,
   const auto kept = std::make_shared<Kept<V>>(
       Kept<V>{OwnedVerb<V>(verb), std::string(options.fence.lock), options, std::move(done)});
   kept->options.fence.lock = kept->lock;
-  // A blocking call is repeated until it finds something, so it must not have an idempotency key:
-  // every repetition would just get the stored, empty answer of the first attempt. options.caller
-  // is not kept either. Its rights have already been checked, and it may be destroyed before the
-  // call ends.
+  // A blocking call is repeated until it has a result, so it must not have an idempotency key:
+  // every repetition would get the stored, empty answer of the first attempt. The pointer to the
+  // caller is cleared because it may dangle before the call ends. The caller's rights have already
+  // been checked.
   kept->options.key = Waiting<V> && options.until != Instant() ? CommandKey() : options.key;
   kept->options.caller = nullptr;
   return kept;

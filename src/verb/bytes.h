@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-// Bytes: the byte format of verbs, answers and records that are declared by fields() (rules.h).
+// Bytes: the binary encoding of requests ("verbs"), responses ("answers") and stored records. Each
+// of these types lists its fields in a function fields() (rules.h).
 //
 //   text, list       length or count as a varint, then the bytes or items
-//   number, id       varint; with a sign: 0, -1, 1, -2 ... are 0, 1, 2, 3 ...
+//   number, id       varint; zigzag if signed: 0, -1, 1, -2 ... become 0, 1, 2, 3 ...
 //   duration         microseconds, varint
 //   stamp            u64
 //   flag, enum       u8
@@ -10,7 +11,8 @@
 //   struct           its fields in order
 //   variant          tag u8, then the fields of the alternative
 //   tag              version of the verb (2 bits) | position in the variant (6 bits)
-//   answer           status (registry.h), then the variant if it is ok; the same as a field
+//   answer           status (registry.h), then the variant if the status is ok; an answer that
+//                    is nested as a field has the same layout
 //
 // If a field of an answer holds an error, the error's message is stored at the start of the whole
 // answer and not in the field. This makes the message easy to strip before the answer is stored for
@@ -23,10 +25,10 @@
 //
 // A stored record has no tag, and new fields may only be appended to it. A field that was added
 // after the first release has a Rule::since, and the encoding ends after the last such field that
-// is not zero or empty. So a release can read the records of older releases, and writes the same
-// bytes as they do until a command of its own format level sets the new field. This keeps the
-// replicas' digests equal during a rolling upgrade. A struct nested in a record must not get new
-// fields; declare them at the end of the record instead.
+// is not zero or empty. So a newer release can read the records of older releases. Old and new
+// releases also write identical bytes, until a command that requires the newer release sets the new
+// field. This keeps the replicas' digests equal during a rolling upgrade. A struct nested in a
+// record must not get new fields; declare them at the end of the record instead.
 #pragma once
 
 #include <algorithm>
@@ -95,8 +97,8 @@ template <class T>
 
 class ToBytes {
  public:
-  // Fields may contain errors. If `words` is not null, their messages are collected there instead
-  // of being written to `out`. Otherwise each message is written inline with its error.
+  // `words` says where the message goes when a field holds an error. If `words` is null, the
+  // message is written to `out` as part of the field. If not, the message is appended to `*words`.
   explicit ToBytes(std::string& out, std::string* words = nullptr, uint8_t version = 0)
       : writer_(out), words_(words), version_(version) {}
 
@@ -224,8 +226,8 @@ class RecordToBytes {
 
 class FromBytes {
  public:
-  // `words` holds the messages for any errors among the fields. The encoding stores these messages
-  // apart from the fields; see words_of().
+  // A response may have fields that hold errors. The messages of those errors are encoded at the
+  // start of the response, not in the fields. Pass the messages as `words`; see words_of().
   explicit FromBytes(Reader& reader, std::string_view words = {}, uint8_t version = 0)
       : reader_(reader), words_(words), version_(version) {}
 
@@ -382,8 +384,8 @@ uint8_t write_verb(const T& verb, std::string& out) {
   return to.level();
 }
 
-// Returns the format level that an encoded command or query needs. Its tag byte holds its type (the
-// index in the variant) and its version.
+// Returns the format level needed to decode a command or query, given its tag byte. The tag holds
+// the request's type (an index into the variant) and its encoding version.
 template <class... V>
 [[nodiscard]] uint8_t level_of_tag(uint8_t tag, std::type_identity<std::variant<V...>>) {
   constexpr std::array<std::array<uint8_t, 4>, sizeof...(V)> kLevels = {verb_of<V>().levels...};
@@ -392,8 +394,8 @@ template <class... V>
   return kLevels[position][tag >> verb_tag::kPositionBits];
 }
 
-// Appends the encoding of a value, such as a record, or a command without its type tag.
-// read_value() decodes it.
+// Appends the encoding of a value, such as a record. A command struct is written without a type
+// tag. read_value() reverses this function.
 template <class T>
 void write_value(const T& value, std::string& out) {
   if constexpr (FieldsValue<T>) {
@@ -435,8 +437,9 @@ template <class Record>
   return record;
 }
 
-// A verb or record that owns a copy of the strings that it refers to. The copy is made by encoding
-// and decoding, with the fields of all versions.
+// A deep copy of a request struct (verb) or record, whose string views stay valid after the
+// original is gone. The copy is made by encoding all fields, whatever their version, into an owned
+// buffer and decoding them again.
 template <class V>
 class OwnedVerb {
  public:
@@ -457,10 +460,9 @@ class OwnedVerb {
   V verb_ = {};
 };
 
-// Some answer types represent an error with additional fields, and have a method refusal() that
-// returns the error. This function returns that error, or success for any other answer. The
-// encoding of such an answer begins with its error, so groups and clients treat it like any other
-// failure.
+// Returns the error that a response struct represents, or success if it represents none. A struct
+// that describes an error in detail has a method refusal(), which returns the plain Status. That
+// Status is encoded first, so groups and clients treat the response like any other failure.
 template <class T>
 [[nodiscard]] Status refusal_of(const T& chosen) {
   if constexpr (requires { chosen.refusal(); }) {
@@ -470,8 +472,9 @@ template <class T>
   }
 }
 
-// Inserts the message texts of nested errors (`words`) into the successful answer that starts at
-// offset `begin` of `out`; see encode_ok().
+// Inserts error messages (`words`) at the start of an encoded response; see encode_ok(). The
+// response itself is a success, and the messages belong to errors in its fields. The response
+// starts at offset `begin` of `out`.
 inline void put_words_first(std::string_view words, size_t begin, std::string& out) {
   ASSERT(code_of(std::string_view(out).substr(begin)) == Code::kOk,
          "only a successful result may contain nested errors");
@@ -505,7 +508,7 @@ void write_answer(const Answer& answer, std::string& out) {
       answer);
 }
 
-// Returns the decoded answer, which may be an error, or kCorrupted if the bytes are invalid.
+// Decodes an answer, which may itself be an error. Returns kCorrupted if the bytes are invalid.
 template <class Answer>
 [[nodiscard]] Answer read_answer(std::string_view bytes) {
   Reader reader(bytes);

@@ -6,10 +6,10 @@
 //                             step to the total, and returns true if another step is needed.
 //   merge(answers)            The query is sent to all groups. Merges their answers.
 //   is_empty(answer)          The verb may wait until its answer is not empty (waiters.h).
-//   demand()                  How many of the ready items a waiting command may take. Default: 1.
+//   demand()                  The maximum number of items that a blocked command takes. Default: 1.
 //   undo(answer)              Returns the command that gives back what a client did not receive,
 //                             because it had stopped waiting.
-//   subject()                 What the client waits for, as the argument of the machine's ready().
+//   subject()                 Names the object to wait on; passed to the state machine's ready().
 //                             Default: the name of the first resource.
 //   kMayGrow, or may_grow()   The command may enlarge the state, so it is rejected while the
 //                             node is short of memory.
@@ -34,10 +34,10 @@ namespace quorate::verb {
 struct CallOptions {
   Duration timeout = Duration::seconds(10);
   const Caller* caller = nullptr;  // only used until call() returns; null has all rights
-  // For commands.
+  // `key` and `fence` apply only to commands.
   CommandKey key = {};  // the idempotency key, which makes a retry safe
   Fence fence = {};     // a fencing token; only the commands in the service's Fenced::Op accept one
-  // For queries.
+  // The consistency level. It applies only to queries.
   ReadMode mode = {};
   // For blocking operations: the time at which to stop waiting. Zero makes the call non-blocking.
   Instant until = {};
@@ -50,7 +50,8 @@ using OnAnswer = UniqueFunction<void(const Result<Answer>&, const Origin&)>;
 template <class V>
 using DoneOf = OnAnswer<typename V::Answer>;
 
-// Completes a call with an error. It is not inlined, because every verb has several error paths.
+// Completes a call with an error. Inlining would bloat the binary, because every verb has several
+// error paths.
 template <class Answer>
 [[gnu::noinline]] void fail_call(OnAnswer<Answer>& done, const Status& error,
                                  const Origin& origin = {}) {

@@ -36,8 +36,8 @@ std::string shown_amount(uint64_t value, Measure measure) {
   return {};
 }
 
-// Finds the first field that violates its rule, and builds the error message. It must accept
-// exactly the same values as Fits in check.h.
+// Finds the first field that violates its rule, and builds the error message. This class must
+// accept exactly the same values as the fast check, Fits in check.h.
 class Validator final : public ConstVisitor {
  public:
   void visit(std::string_view name, ConstValue value, const Rule& rule) override {

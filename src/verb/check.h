@@ -3,9 +3,9 @@
 // verb before it proposes it, so that an invalid request never enters the log. A replica checks
 // what it decodes with the same function, so that all replicas reject the same commands.
 //
-// The first pass only compares numbers. It is inlined, which turns the rules into constants. If it
-// fails, a second pass over the field tables builds the message, for example
-// "'messages[2].priority' must be from 0 to 9".
+// Validation has two passes. The first only compares numbers, and is inlined so that the rules
+// become constants. If it finds a violation, a second pass over the field tables builds the
+// message, for example "'messages[2].priority' must be from 0 to 9".
 //
 // A text or list above its maximum is kTooLarge; any other violation is kInvalidArgument. A struct
 // whose fields depend on each other has a method `FieldError error() const`.

@@ -9,8 +9,8 @@
 namespace quorate::verb {
 namespace {
 
-// The expiry of a stored fencing token is extended only in steps of at least this size, so that
-// most writes need not update its record.
+// A write extends the TTL of its stored fencing token only if the TTL would grow by at least this
+// much. So most writes need not update the token's record.
 constexpr Duration kEndStep = kFenceKept / 8;
 
 std::string shown(std::string_view lock) {

@@ -2,10 +2,10 @@
 // Fence: a fencing token on a write. The write is rejected if a later holder of the lock has
 // already written to the same group.
 //
-// A lock cannot stop a holder that was suspended for longer than its lease, but the group that
-// stores the data can reject that holder's writes. The group stores the largest token that it has
-// seen for each lock, and rejects smaller ones. The lock is usually in another group. That group
-// need not be asked, because only the tokens that were used for writes here matter.
+// A lock cannot stop a holder that was suspended for longer than its lease, but the Raft group that
+// stores the data can reject that holder's writes. For each lock, this group remembers the largest
+// token that it has seen in a write, and rejects smaller tokens. So the check needs no request to
+// the lock service, which usually keeps the lock in a different group.
 //
 //   holder of 33     paused past its lease ............ write, fence 33: refused
 //   holder of 34              write, fence 34: done

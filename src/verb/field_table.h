@@ -95,8 +95,8 @@ struct ConstValue {
   }
   // REQUIRES: the kind is kFlag, kNumber, kSigned or kEnum.
   [[nodiscard]] uint64_t number() const;
-  // Returns true if the value equals a value-initialized object of its type. REQUIRES: if the value
-  // is a struct, it is a field of another struct and not an item of a container.
+  // Returns true if the value equals a value-initialized object of its type. Must not be called on
+  // a struct unless that struct is a direct field of another struct (see kComparableTypeOf).
   [[nodiscard]] bool is_default() const;
 };
 
@@ -115,7 +115,7 @@ struct ConstType {
   uint32_t bytes;                                // sizeof
   std::span<const std::string_view> names = {};  // the names of an enumeration's values
 
-  // For containers.
+  // For a list, an optional or a variant: returns the values that it contains.
   ConstItems (*items)(const void* container) = nullptr;
   // For lists: visits one default-constructed item, so that the documentation can show the fields
   // of an item.

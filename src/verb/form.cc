@@ -21,9 +21,9 @@ bool must_be_given(MutableValue value, const Rule& rule) {
   }
 }
 
-// Returns the object into which the client's input is written. For a std::optional, this creates
-// its value. It is only called if the client has sent the field, so an omitted optional stays
-// empty.
+// Returns the object into which the client's input for a field is written. If the field is a
+// std::optional, a value is created inside it first. So call this function only for fields that the
+// client has sent.
 MutableValue target_of(MutableValue value) {
   return value.type->kind == ValueKind::kOptional ? value.add_item() : value;
 }

@@ -46,8 +46,8 @@ class FieldSource {
   virtual std::optional<uint64_t> number(const Field& field) = 0;
   virtual std::optional<Duration> duration(const Field& field) = 0;
   virtual std::optional<bool> flag(const Field& field) = 0;
-  // Calls `each` with a source for every item. If the item is a struct, read its fields by name;
-  // otherwise read one field without a name.
+  // Reads a list: calls `each` once per item, with a FieldSource for that item. From that source,
+  // read the fields of a struct by name, and any other value as a single field with an empty name.
   virtual void list(const Field& field, UniqueFunction<void(FieldSource&)> each) = 0;
   virtual void pairs(const Field& field, Pairs each) = 0;
   // Call this after reading all fields. Returns the first error, if any. An unknown field, that is,

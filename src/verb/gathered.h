@@ -1,10 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 // Gathered: the answers of several groups to one query.
 //
-// The answers are kept in encoded form, because a decoded answer points into its bytes, which must
-// stay valid until the last answer has arrived. The size of each answer is limited, but there may
-// be thousands of groups. So whenever the answers together exceed kGatheredBytesMax, they are
-// merged into one.
+// Each answer must be kept until the last one has arrived. Its encoded bytes are stored, because a
+// decoded answer only holds views into those bytes. There may be thousands of groups, so to limit
+// memory, the stored answers are merged whenever their total size exceeds kGatheredBytesMax.
 #pragma once
 
 #include <algorithm>

@@ -37,8 +37,8 @@ class MachineVerbs {
   [[nodiscard]] static Result<Query> decode_query(std::string_view bytes) {
     return decode_verb<Query>(bytes);
   }
-  // Returns the format level (see state::kFormatLevel) that an encoded command needs. REQUIRES:
-  // this release has encoded it.
+  // Returns the format level (see state::kFormatLevel) that a node must support to apply `command`.
+  // REQUIRES: `command` was encoded by this release.
   [[nodiscard]] static uint8_t level_of(std::string_view command) {
     return level_of_tag(static_cast<uint8_t>(command.front()), std::type_identity<Command>());
   }

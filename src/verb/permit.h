@@ -105,7 +105,8 @@ struct HasResource {
   constexpr void operator()(std::string_view, const T&, const Rule& rule = kAnyValue) {
     found = found || rule.resource == Resource::kName;
   }
-  // The fields of an unnamed struct, such as the owner of a lock, count as fields of the verb.
+  // Also searches a nested struct that is declared with an empty name, as in io("", self.who). Its
+  // fields count as fields of the request.
   template <class T>
   requires requires(const T& part, HasResource& io) { T::fields(part, io); }
   constexpr void operator()(const char (&)[1], const T& part) { T::fields(part, *this); }
@@ -131,10 +132,10 @@ struct RequireRights {
   uint8_t rights;
 };
 
-// Reports to `needs` every access right that a command or query requires. By default, it requires
-// Verb::rights on each object that it names. It can override this with a method `void need(auto&
-// needs) const`, for example to require rights on a range of names. Requiring no rights at all is a
-// compile error, because every caller could then use the operation.
+// Reports to `needs` every access right that a command or query requires. The default is
+// Verb::rights on each object that the request names. A request type can override the default with
+// a method `void need(auto& needs) const`, for example to require rights on a range of names.
+// Requiring no rights at all is a compile error, because every caller could then use the operation.
 template <class V, class Sink>
 void state_needs(const V& verb, Sink& needs) {
   if constexpr (requires { verb.need(needs); }) {
@@ -175,7 +176,8 @@ class Needs {
   void name(int wanted, Scope scope, std::string_view name) {
     may(static_cast<uint8_t>(wanted), scope.value(), name);
   }
-  // Requires the rights on `name`, for a service without scopes (keyspaces or lock domains).
+  // Requires the rights on `name`. Use this overload if the service does not divide its names into
+  // scopes, such as keyspaces or lock domains.
   void name(int wanted, std::string_view name) { may(static_cast<uint8_t>(wanted), 0, name); }
   // Requires the rights for every name n with begin <= n < end. An empty end means no upper bound.
   template <class Scope>
@@ -225,8 +227,9 @@ template <class... V>
   return std::visit([&](const auto& chosen) { return permit(caller, service, chosen); }, verb);
 }
 
-// Checks that the caller may use a fencing token. A write with a high token makes the group reject
-// other writers, so this requires write access to the token's lock. Succeeds if there is no fence.
+// Checks that the caller may use a fencing token. After a write with a high token, the Raft group
+// rejects writes with lower tokens of the same lock. A caller could thus block other writers, and
+// therefore needs write access to that lock. Succeeds if the request has no token.
 [[nodiscard]] Status permit_fence(const Caller* caller, const Fence& fence);
 
 }  // namespace quorate::verb

@@ -18,7 +18,7 @@
 //   };
 //
 //   1. The order of the fields is the byte format (bytes.h), so new fields must be appended, with
-//      Rule::since. Their names are the public API. Either can change without the other.
+//      Rule::since. The field names are the public API, and are not part of the byte format.
 //   2. A field is required if its default value violates its rule.
 //   3. A verb without kVerb is internal: clients cannot call it.
 //   4. The fields of an unnamed struct, io("", self.who), count as fields of the outer struct.
@@ -52,7 +52,8 @@ namespace quorate::verb {
 enum class Resource : uint8_t {
   kNone,
   // The field holds the name of an object, such as a queue, or a name prefix. The caller needs
-  // Verb::rights on that name. For a list, this applies to the names in its items.
+  // Verb::rights on that name. If the field is a list, the caller needs these rights on every name
+  // in the list.
   kName,
   kScope,  // the field is the id of the scope, such as a lock domain, of the following names
 };
@@ -104,10 +105,11 @@ struct Verb {
   std::string_view name;
   std::string_view text;  // documentation
   uint8_t rights = 0;     // the rights that a caller needs on each object that the verb names
-  // The method and pattern, such as "PUT /v1/queues/{queue...}". The default is a POST to
+  // The HTTP method and path pattern, such as "PUT /v1/queues/{queue...}". The default is a POST to
   // /v1/SERVICE/{RESOURCE...}/VERB.
   std::string_view http = {};
-  // The name in Redis commands and on the command line, if it differs. "-" hides the verb there.
+  // The verb's name in Redis commands and on the command line, if it differs from `name`. "-" hides
+  // the verb from both interfaces.
   std::string_view word = {};
   // If set, the Redis reply consists only of the answer's field with this name. The special value
   // "ok" makes the reply +OK.
@@ -144,13 +146,13 @@ struct FieldError {
   std::string_view text = {};
 };
 
-// The names of the values of an enumeration. Specialize it for each one:
+// The names of the values of an enumeration. Specialize kNamesOf for each enumeration:
 //   template <> inline constexpr std::array<std::string_view, 2> kNamesOf<Part> = {"live", "dead"};
 template <class Enum>
 inline constexpr std::array<std::string_view, 0> kNamesOf = {};
 
-// A variant is encoded with a tag byte that numbers its alternatives, starting at this value.
-// Specialize it for a variant whose tags start above 0.
+// The tag of a variant's first alternative. An encoded variant has a tag byte that says which
+// alternative it holds. Specialize kFirstTag for a variant whose tags start above 0.
 template <class Variant>
 inline constexpr uint8_t kFirstTag = 0;
 
@@ -208,9 +210,9 @@ concept Declared = requires {
 };
 
 inline constexpr Verb kSinceFirst = {};
-// Returns the Verb that describes the command or query T. Public operations declare it as kVerb.
-// Internal ones need it only if they were added or extended after the first release, and then
-// declare it as kInternal.
+// Returns the Verb that describes the command or query T. A public operation declares its Verb as
+// T::kVerb. An internal operation declares T::kInternal, but only if the operation was added or
+// extended after the first release.
 template <class T>
 constexpr const Verb& verb_of() {
   if constexpr (Declared<T>) {

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// Schema: the fields of a verb as a list, for the documentation, the arguments of Redis commands
-// and the flags of the command line. It is obtained by filling the verb from a FieldSource that
-// only records which fields are requested.
+// Schema: lists the fields of a verb (a request struct of a service). The documentation, the
+// arguments of Redis commands and the command-line flags are generated from this list. To build the
+// list, the verb's parser runs on a dummy FieldSource, which records each field that is requested.
 #pragma once
 
 #include <string>
@@ -41,9 +41,9 @@ template <class T>
 // name. Returns null if there is none.
 [[nodiscard]] const FieldInfo* resource_of(const std::vector<FieldInfo>& fields);
 
-// Returns true if the verb is available as a Redis command and on the command line. A verb whose
-// fields are lists of structs, which are hard to write there, may set Verb::word to "-", and is
-// then available only over HTTP.
+// Returns true if the verb is available as a Redis command and on the command line. A verb that
+// sets Verb::word to "-" is available only over HTTP. This suits verbs that take lists of structs,
+// which are hard to write as command arguments.
 [[nodiscard]] constexpr bool has_word(const Verb& verb) { return verb.word != "-"; }
 // Returns the verb's name as a Redis command and on the command line.
 [[nodiscard]] constexpr std::string_view word_of(const Verb& verb) {

@@ -23,8 +23,8 @@
 
 namespace quorate::verb {
 
-// LiveView: a state machine's summary for the live display of the web console. It has object
-// counts, and signals incidents that operators should know about, such as a failed job.
+// LiveView: the summary of a state machine that the web console displays. It contains object
+// counts, and a number that changes when there is a new incident, such as a failed job.
 struct LiveView {
   // Named counts. The console adds them up over all groups.
   std::vector<std::pair<std::string_view, uint64_t>> counts = {};

@@ -19,14 +19,14 @@ constexpr Duration kAskPause = Duration::millis(20);
 constexpr Duration kAskPauseMax = Duration::seconds(1);
 // The pause after a failed attempt, so that waits do not spin while a group has no leader.
 constexpr Duration kRetryPause = Duration::millis(100);
-// The maximum number of objects with blocked clients, such as queues, that are checked in one scan
-// of a group. Each check may take 0.1 ms.
+// One scan of a group checks at most this many of the objects (such as queues) that clients wait
+// for. Each check may take 0.1 ms.
 constexpr size_t kSeenAtOnce = 32;
 // The maximum number of awaited objects (such as queues) in one query to a leader.
 constexpr size_t kAskedAtOnce = 1'000;
-// After a request to a group fails, the next kPassesMax clients that have a choice of groups try
-// the others first (see Group::passes). The number is small, so that the group soon returns to
-// normal use even if this node never sees it recover.
+// Some clients can be served by any of several groups. After a request to one group fails, the next
+// kPassesMax such clients try the other groups first (see Group::passes). The number is small, so
+// that the failed group is soon used again even if this node never sees it recover.
 constexpr uint32_t kPassesMax = 100;
 
 }  // namespace
@@ -144,8 +144,9 @@ void Waiters::poll_choice(const Choice& choice) {
 }
 
 // Returns true if this client may send its request now. Some clients can be served by any of
-// several groups. If a group has recently failed, only one of them at a time may try it. Otherwise
-// they would all soon be stuck on a leaderless group, instead of using the healthy ones.
+// several groups. Only one such client at a time may try a group that has recently failed. Without
+// this limit, all clients would soon be stuck on a leaderless group while healthy groups stay
+// unused.
 bool Waiters::may_attempt(const Waiting& waiting) const {
   if (waiting.choice == nullptr) {
     return !waiting.is_asked;
@@ -170,8 +171,8 @@ void Waiters::attempt(uint64_t id) {
   waiting->wait.attempt(id);
 }
 
-// While a client's request is in flight, the items that it may take, such as messages, are reserved
-// for it. This ends the reservation, whatever the outcome of the request.
+// Ends the reservation of items, such as messages, that attempt() made for a client's request.
+// Called when the request has completed, whatever its outcome.
 void Waiters::release(Waiting& waiting) {
   Group& group = groups_[waiting.wait.group];
   --group.attempts;
@@ -181,8 +182,8 @@ void Waiters::release(Waiting& waiting) {
     waiting.choice->is_asked = false;
   }
   if (group.is_remote) {
-    // Ask the leader again: the items reserved for this attempt may now be available to other
-    // clients.
+    // This node has no replica of the group, so poll the leader for available items. Other clients
+    // may now take the items that were reserved.
     ask_soon(group);
   }
 }
@@ -250,8 +251,8 @@ void Waiters::forget_end(uint64_t id, const Waiting& waiting) {
   more_ends_ -= was_there && waiting.choice != nullptr && waiting.choice->client != id ? 1 : 0;
 }
 
-// Removes a wait, and with it all other waits of the same client. None of them may have an attempt
-// in flight.
+// Removes the wait `id`. If its client waits in several groups, removes the waits in the other
+// groups too. REQUIRES: none of these waits has a request in flight.
 void Waiters::end(uint64_t id) {
   const std::shared_ptr<Waiting> waiting = waits_.at(id);
   waits_.erase(id);
@@ -384,8 +385,8 @@ void Waiters::serve(GroupId group, const std::string& subject, uint64_t ready, I
       break;
     }
     Waiting& waiting = *waits_.at(id);
-    // A client backs off after an error, or after two empty responses (`has_missed`). Only in the
-    // second case may a new log entry end the backoff early.
+    // A client that backs off after an error must wait for the whole pause. A client that backs off
+    // after two empty responses (`has_missed`) may retry as soon as there is a new log entry.
     const bool has_missed = waiting.has_failed && waiting.is_second;
     if ((waiting.has_failed && !has_missed) || waiting.index > index || !may_attempt(waiting)) {
       continue;
@@ -398,7 +399,7 @@ void Waiters::serve(GroupId group, const std::string& subject, uint64_t ready, I
       chosen.push_back(id);
       reserved += waiting.wait.demand;
     } else if (!waiting.has_failed) {
-      // Treat the second empty attempt like a failure, so that the next one follows after a pause.
+      // The client has found no items twice. Mark it as failed, so that it retries after a pause.
       waiting.has_failed = has_paused = true;
       ++failed_;
     }

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Waiters: clients that block until their verb has a result, such as the consumers of an empty
-// queue. All services use this class.
+// Waiters: manages clients that block until their command or query has a result, such as the
+// consumers of an empty queue. All services use this class.
 //
 // A client waits for a "subject" in a group, for example a queue. After the local replica has
 // applied entries, Waiters asks the state machine how many items of the subject are ready
@@ -40,10 +40,10 @@ class Waiters final : public Polled, private AppliedListener {
     std::string subject = {};
     uint64_t demand = 1;  // the number of ready items that an attempt may take
     Instant until = {};   // the deadline; zero means one attempt and no waiting
-    // Sends the client's command or query once. When the response arrives, it must call
-    // end_attempt() with `id`, unless alive() has become false.
+    // Sends the client's command or query once. The handler of the response must call end_attempt()
+    // with `id`, unless alive() has become false.
     UniqueFunction<void(uint64_t id)> attempt = {};
-    // Called instead of another attempt when the deadline has passed.
+    // Called when the wait has timed out. No further attempt is made.
     UniqueFunction<void()> expire = {};
   };
   enum class Outcome : uint8_t {
@@ -67,20 +67,21 @@ class Waiters final : public Polled, private AppliedListener {
   // REQUIRES: !is_full().
   uint64_t add(Wait wait);
   // Adds a client that can be served by any of several groups, for example by any partition of a
-  // queue. The waits must have the same deadline and different groups. Only one attempt is in
-  // flight at a time. Without a deadline, the waits are attempted one after another until one has a
-  // result. REQUIRES: !is_full() and !waits.empty().
+  // queue. Only one attempt is in flight at a time. If the deadline is zero, the client does not
+  // block: the groups are tried one after another until one of them has a result.
+  // REQUIRES: !is_full(), !waits.empty(), and the waits have the same deadline and distinct groups.
   uint64_t add_any(std::vector<Wait> waits);
-  // Call this instead of end_attempt() to make the client wait elsewhere. It ends the attempt `id`,
-  // and replaces all waits of that client with `waits`. The id for give_up() stays the same.
+  // Ends the attempt `id`, and replaces all waits of its client with `waits`. Call this instead of
+  // end_attempt() if the client must now wait for other subjects or in other groups. The client's
+  // id for give_up() stays the same.
   void change(uint64_t id, std::vector<Wait> waits);
-  // Reports the response to an attempt, and returns what the caller must do with it. `index` is the
-  // log index of the state that the response reflects.
+  // Call this when the response to an attempt arrives. Returns what the caller must do with the
+  // response. `index` is the log index of the state that produced the response.
   [[nodiscard]] Next end_attempt(uint64_t id, Outcome outcome, Index index);
   // Removes a client that has disconnected. Neither attempt() nor expire() is called again.
   void give_up(uint64_t id);
   void poll(Instant now) override;
-  // Returns Instant::never() if no timeout, retry or poll of a leader is pending.
+  // Returns when poll() must next be called, or Instant::never() if nothing is scheduled.
   [[nodiscard]] Instant next_poll() const override;
   void on_wait(UniqueFunction<void()> wake) override { wake_ = std::move(wake); }
   // Returns the number of clients in a blocking call, including those whose first attempt is still
@@ -96,8 +97,9 @@ class Waiters final : public Polled, private AppliedListener {
     uint64_t client = 0;  // the id that add_any() returned, which is also that of the first wait
     std::vector<uint64_t> waits = {};
     bool is_asked = false;  // an attempt for one of `waits` is in flight
-                            // The following fields are only used if the client does not block.
-                            // `attempted` is the index in `waits` of the next one to try.
+
+    // These two fields are for a non-blocking client, which tries its groups one after another.
+    // `attempted` is the index in `waits` of the next group to try.
     size_t attempted = 0;
     bool has_failed = false;  // an attempt has failed; it is repeated after all others
   };
@@ -123,13 +125,13 @@ class Waiters final : public Polled, private AppliedListener {
     bool is_remote = false;  // this node has no replica
     bool is_asked = false;   // a query to the leader is in flight
     Instant asked_at = {};
-    // Clients may wait for thousands of objects (subjects), such as queues, so each scan checks
-    // only some of them.
+    // Clients may wait for thousands of subjects, such as queues. Each scan for ready items
+    // therefore checks only some of the subjects.
     std::string next_subject = {};  // where the next scan begins
     size_t unseen = 0;              // subjects that were not checked since the last entry
-    // A countdown that steers clients away from this group after a failed request, because the
-    // group may have no leader. While it is above zero, each client with a choice of groups tries
-    // the others first and decrements it. Only one such client at a time may try this group.
+    // Makes clients of add_any() avoid a group that may have no leader. A failed request sets this
+    // countdown, and each new client decrements it. While it is above zero, the clients try their
+    // other groups first, and retry in this group only if it has no attempt in flight.
     uint32_t passes = 0;
     size_t attempts = 0;  // number of attempts in flight
   };
@@ -169,8 +171,8 @@ class Waiters final : public Polled, private AppliedListener {
   // ones, so that waiting() counts each client once.
   size_t more_ends_ = 0;
   std::shared_ptr<bool> alive_ = std::make_shared<bool>(true);
-  // The most recently assigned wait id. It is zero before the first wait, when this object has not
-  // yet registered itself as an AppliedListener.
+  // The most recently assigned wait id, or zero. next_id() registers this object as an
+  // AppliedListener when it assigns the first id.
   uint64_t last_id_ = 0;
   Instant now_ = {};  // the time of the last poll
 };

@@ -58,8 +58,8 @@ uint64_t WatchLoop::add(std::shared_ptr<Watch> watch) {
   return last_id_;
 }
 
-// Each group of the watch is checked immediately, because it may have applied entries while the
-// watch was starting.
+// Marks the watch as running. Its groups are checked for changes immediately, because they may have
+// applied entries while the watch was starting.
 void WatchLoop::begin(Watch& watch) {
   watch.phase_ = Watch::Phase::kRunning;
   for (size_t place = 0; place < watch.places_.size(); ++place) {
@@ -186,8 +186,8 @@ void WatchLoop::poll(Instant now) {
   }
 }
 
-// The periodic check: removes disconnected clients, verifies rights, sends heartbeats, and resumes
-// all watches. Resuming covers the cases in which nothing wakes a watch: a replica begins to
+// The periodic check: removes disconnected clients, verifies rights and sends heartbeats. It also
+// wakes all watches, because two situations cause no wake-up of their own: a replica begins to
 // install a snapshot, or a client stops reading in the middle of a large event.
 void WatchLoop::check_all() {
   check_at_ = now_ + kWatchCheckInterval;
@@ -213,8 +213,8 @@ void WatchLoop::take_turn(Watch& watch, size_t place) {
   charge(kTurnBytes);
   if (client.has_backlog()) {
     charge(client.send_backlog(bytes_left_, now_));
-    // While the large event was being sent, the watch's other groups were skipped. Check them all
-    // now.
+    // The backlog is the unsent rest of a large event. The watch's other groups are skipped while
+    // there is a backlog, so check them all once the backlog has been sent.
     if (!client.has_backlog()) {
       return resume_all(watch);
     }

@@ -13,6 +13,7 @@
 // A turn without changes is harmless, so a place does not record why it waits. Once a second, the
 // loop checks each client's rights, removes disconnected clients, and gives every place a turn.
 //
+// Invariants:
 //   1. The current rights of the client are checked before a change is sent.
 //   2. No changes are read for a client whose output buffer is full.
 //   3. One poll() sends a bounded amount. The next one continues with the places not yet served.
@@ -115,10 +116,11 @@ class WatchLoop final : public Polled, private AppliedListener {
   uint64_t add(std::shared_ptr<Watch> watch);
   // Starts the watch. From now on, it is asked for changes and its client gets heartbeats.
   void begin(Watch& watch);
-  // Makes the next poll() check one group for changes. `place` is its index in the watch's groups.
+  // Makes the next poll() check one of the watch's groups for changes. `place` is the index of that
+  // group within the watch.
   void resume(Watch& watch, size_t place);
-  // Returns false, and ends the watch, if its client has lost the rights for it. A watch must call
-  // this before it sends changes that came from another node.
+  // Checks that the client still has the access rights that the watch needs. If not, ends the watch
+  // and returns false. A watch must call this before it sends changes that came from another node.
   [[nodiscard]] bool may_send(Watch& watch);
   // Counts bytes that a watch has sent against the limit of this poll.
   void charge(size_t bytes);
@@ -135,8 +137,8 @@ class WatchLoop final : public Polled, private AppliedListener {
   [[nodiscard]] bool empty() const { return watches_.empty(); }
 
  private:
-  // Identifies a watch and one of the groups that it watches. A Place may outlive its watch; it is
-  // then removed the next time its list is traversed.
+  // Identifies a watch and one of the groups that it watches. When a watch ends, its Places are
+  // removed lazily: the WatchLoop drops each one when it next comes across it.
   struct Place {
     std::weak_ptr<Watch> watch;
     size_t number = 0;

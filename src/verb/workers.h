@@ -55,8 +55,8 @@ struct Ran {
 };
 
 // Computes when the workers' renewed leases expire. Only the leader receives heartbeats, so it
-// lists them in the expiry command (`heard`). Every replica uses this class while applying that
-// command.
+// lists the live workers in the expiry command (`heard`). Every replica uses this class while
+// applying that command.
 class RenewedLeases {
  public:
   explicit RenewedLeases(const std::vector<HeardWorker>& heard) {
@@ -64,7 +64,8 @@ class RenewedLeases {
       silences_.emplace(one.subject, one.silence);
     }
   }
-  // Returns the new end of a lease, counted from the last heartbeat, or nothing if it has expired.
+  // Returns when a worker's renewed lease expires: `lease` after the worker's last heartbeat.
+  // Returns nothing if the worker is not listed in `heard`, or has been silent for `lease` or more.
   [[nodiscard]] std::optional<Stamp> end_of(std::string_view subject, Duration lease,
                                             Stamp at) const {
     const auto found = silences_.find(subject);
@@ -77,13 +78,13 @@ class RenewedLeases {
   std::map<std::string_view, Duration> silences_;
 };
 
-// Implements Hosted::due_step() for a state machine with workers. If all overdue items are leases
-// of workers that are still sending heartbeats, nothing needs to be logged, and the result is a
-// time to wait. Otherwise the result is the expiry command `command`, with those live workers
-// listed in it.
+// Decides whether the leader must propose an expiry command; see Hosted::due_step(). If the only
+// overdue timers are leases of workers that still send heartbeats, no command is needed, and the
+// result is a time to wait. Otherwise the result is `command`, with the live workers listed in it.
 //
-// Applying the command removes every unlisted worker whose lease ends by `command.through`. So if
-// this function stops early, it lowers `through` to the last deadline that it has examined.
+// Applying the command removes every unlisted worker whose lease ends by `command.through`. This
+// function examines a limited number of timers. If it reaches that limit, it lowers `through` to
+// the last deadline that it has examined.
 //
 // `lease_of(item)` returns the lease duration, or nothing if the item is not a worker's deadline.
 template <class Command, class RunDue, class LeaseOf>

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Prints the contents of a log and of a snapshot directory, and any damage, as text for people or
-// as JSON for programs: one line, or one object, per batch, item and entry.
+// Prints the contents of log and snapshot files, and reports any damage. Each batch, item and entry
+// becomes one line of text or one JSON object.
 //
 // A dump changes no file. Unlike recovery, it discards nothing and continues past damage.
 #pragma once

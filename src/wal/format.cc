@@ -31,7 +31,7 @@ void write_records(const Item& item, Fields& out, std::string& directory) {
   out.id(item.first);
   out.id(item.before_term);
   out.varint(item.records.size());
-  // The payloads of an item follow each other, so only the first offset is stored.
+  // The payloads of these records are contiguous, so only the first record's offset is stored.
   out.varint(item.records.empty() ? 0 : item.records.front().offset);
   int64_t at = 0;
   for (const ItemRecord& record : item.records) {
@@ -128,8 +128,8 @@ std::string_view magic_of(HeaderSide side) {
   return side == HeaderSide::kHead ? kHeadMagic : kTailMagic;
 }
 
-// The checksum is stored right after the magic number, but covers the bytes after it, so it is
-// filled in last.
+// The header starts with the magic number and a checksum of the remaining fields. Both are filled
+// in last.
 std::string encode_header(const BatchHeader& header, HeaderSide side) {
   ShortWriter<kHeaderBytes> out;
   out.u64(0);
@@ -257,7 +257,7 @@ size_t decode_item(std::string_view bytes, uint32_t seed, Item& item) {
 }
 
 // A batch stores its directory (the list of its items) twice. Each item is read from whichever copy
-// is intact, so it is only lost if it is damaged in both.
+// is intact, so an item is lost only if both of its copies are damaged.
 size_t decode_item(std::span<const std::string_view> copies, size_t offset, uint32_t seed,
                    Item& item) {
   for (const std::string_view copy : copies) {
@@ -310,7 +310,7 @@ std::optional<FoundBatch> tail_at(const SegmentBytes& segment, uint64_t log, uin
   return FoundBatch{*header, at + kHeaderBytes - header->total_bytes(), true, false};
 }
 
-// Fills the parts that cannot be read with zeros.
+// Reads into `out` one sector at a time. Unreadable sectors are returned as zeros.
 void read_by_sector(env::File& file, uint64_t offset, std::span<char> out, size_t& unreadable) {
   for (size_t at = 0; at < out.size(); at += kSectorBytes) {
     const size_t size = std::min(kSectorBytes, out.size() - at);
@@ -392,9 +392,10 @@ bool BatchScan::payload_good(const ItemRecord& record) const {
 }
 
 bool one_bit_off(std::string_view bytes, uint32_t crc) {
-  // A CRC is linear: flipping one bit changes it by a pattern that depends only on the bit's
-  // distance from the end of the data. The loop computes that pattern for each distance, by
-  // advancing the CRC register one bit at a time, and compares it with the actual difference.
+  // A CRC is linear: flipping one data bit changes the CRC by a pattern that depends only on the
+  // bit's distance from the end of the data. The loop computes that pattern for each distance, by
+  // advancing the CRC register one bit at a time, and compares the pattern with the XOR of the
+  // stored and the computed CRC.
   constexpr uint32_t kPolynomialReversed = 0x82f63b78;
   const uint32_t change = crc32c(bytes) ^ crc;
   uint32_t pattern = 1;

@@ -47,8 +47,8 @@ struct BatchHeader {
   uint64_t durable = 0;  // all batches through this number were synced when this batch was written
   uint32_t segment = 0;
   uint32_t oldest = 0;  // segments before this one are not needed any more
-  // The size of the segment file. A crash cannot shrink the file, so recovery treats a shorter one
-  // as damaged.
+  // The size of the segment file. A crash cannot shrink the file, so recovery treats a file that is
+  // shorter than this as damaged.
   uint32_t ahead = 0;
   uint32_t directory_bytes = 0;
   uint32_t payload_bytes = 0;
@@ -126,7 +126,7 @@ struct Item {
 // Returns the seed for the checksums of the items in batch `number`.
 [[nodiscard]] uint32_t seed_of(uint64_t log, uint64_t number);
 
-// Appends the item to the directory.
+// Appends the encoded item to `directory`, the table of contents of a batch.
 void encode_item(const Item& item, uint32_t seed, std::string& directory);
 // Decodes the item at the start of `bytes` into `item`, whose memory is reused. Returns the item's
 // size, or 0 if it is incomplete or damaged.
@@ -178,7 +178,7 @@ class BatchScan {
   [[nodiscard]] uint32_t item_bytes() const { return next_at_ - item_at_; }
   [[nodiscard]] bool payload_good(const ItemRecord& record) const;
   [[nodiscard]] std::string_view payload(const ItemRecord& record) const;
-  // True if the scan ended early, because an item is damaged in both copies.
+  // True if the scan ended early, because an item is damaged in both copies of the directory.
   [[nodiscard]] bool lost_items() const { return ended_ && next_at_ < directory_bytes_; }
   // True if an item was damaged in one copy of the directory and had to be read from the other.
   [[nodiscard]] bool repaired() const { return repaired_; }

@@ -27,8 +27,10 @@ void cut_from(std::vector<Part>& parts, Index index) {
 }
 
 // Inserts `part` into the list as the range part.first..last. Existing ranges that it covers
-// completely are removed, and those that it covers partly are shortened or split. REQUIRES: `parts`
-// covers part.first..log_last, or ends right before part.first (then log_last equals `last`).
+// completely are removed, and those that it covers partly are shortened or split. `log_last` is the
+// last index of the log. REQUIRES: `parts` already covers part.first..log_last, unless this is an
+// append. For an append, `parts` must end right before part.first, and `log_last` must equal
+// `last`.
 template <class Part>
 void assign(std::vector<Part>& parts, Index last, Index log_last, Part part) {
   const Index first = part.first;
@@ -48,7 +50,8 @@ void assign(std::vector<Part>& parts, Index last, Index log_last, Part part) {
   parts.insert(at, {part, rest});
 }
 
-// Removes the indexes through `index` from the list. REQUIRES: the list extends beyond `index`.
+// Trims the list of index ranges, so that it covers only log indexes after `index`. REQUIRES: the
+// last range extends beyond `index`.
 template <class Part>
 void drop_through(std::vector<Part>& parts, Index index) {
   const auto keep = static_cast<ptrdiff_t>(part_of(parts, index.next()));
@@ -92,9 +95,9 @@ void GroupLog::put(Index first, Index last, Run run) {
 }
 
 void GroupLog::replace_runs(Index last, Run run) {
-  // The new range of entries (run) may split an old run in two. The old run's size (`bytes`) must
-  // not be counted twice, so all of it is assigned to the part before the new run or, if there is
-  // no such part, to the part after it.
+  // A run is a range of entries. The new run may cover only part of an old run, whose size
+  // (`bytes`) must still be counted exactly once. If a remainder of the old run precedes the new
+  // run, that remainder keeps the whole size. If not, the remainder after the new run gets it.
   const size_t over = run_of(last);
   const Run cut = runs_[over];
   for (size_t i = over; runs_[i].first >= run.first; --i) {

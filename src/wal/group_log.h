@@ -2,9 +2,9 @@
 // GroupLog: the in-memory index of one group's log. It knows where the log begins and ends, the
 // term of each entry, and the batch that holds each entry. It does no I/O.
 //
-// The index has one element (a Run) per range of entries that were written together as one item of
-// a batch, not one per entry. To locate a single entry, the reader decodes that item. An idle group
-// costs about 300 bytes.
+// A batch on disk consists of items, and one item can hold several consecutive entries. The index
+// has one element (a Run) per item, not per entry. To locate a single entry, the reader decodes its
+// item. An idle group costs about 300 bytes.
 //
 // Invariants (check() verifies them; the tests call it after each step):
 //   1. compacted <= last.
@@ -40,8 +40,8 @@ class GroupLog {
   // `first` on are dropped. REQUIRES: compacted < first <= last() + 1.
   void append(Index first, Index last, Run run);
   // Records that the entries first..last are stored at the location `run`, and keeps all other
-  // entries. Extends the log if necessary; a gap before `first` becomes a hole whose term is
-  // unknown (Run::untold). Compacted indexes are ignored.
+  // entries. Extends the log if necessary. Any entries between the old end and `first` are marked
+  // as lost, with an unknown term (Run::untold). Compacted indexes are ignored.
   void put(Index first, Index last, Run run);
   void set_term(Index first, Index last, Term term);
   // Makes the log end at index `last`, whose term is `term`. A longer log is truncated. A shorter

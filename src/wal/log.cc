@@ -14,9 +14,9 @@
 namespace quorate::wal {
 namespace {
 
-// Returns true if recovery hit read errors, and they may hide entries of a group that has no other
-// replica. The errors may be temporary, so the log must not be opened: that would record the
-// entries as lost for good.
+// Returns true if read errors during recovery may have hidden entries of a group that has no other
+// replica. The caller must then refuse to open the log. Opening would mark those entries as
+// permanently lost, although the errors may be temporary.
 bool may_come_back(const Recovered& recovered, const Options& options,
                    std::span<const RecoveredGroup> groups) {
   return recovered.unreadable && options.is_alone != nullptr &&
@@ -27,8 +27,8 @@ bool may_come_back(const Recovered& recovered, const Options& options,
          });
 }
 
-// Reads the entries at the indexes `marked`, whose kinds are in Options::kinds_kept, into
-// `group.marked`. Damaged entries are skipped. An I/O error fails the call.
+// Loads the entries that the caller of open() wants returned (see Options::kinds_kept) into
+// `group.marked`. `marked` lists their indexes. Skips damaged entries, and fails on an I/O error.
 Status read_marked(Wal& log, const std::vector<Index>& marked, RecoveredGroup& group) {
   for (const Index index : marked) {
     if (index <= group.compacted || index > group.last) {
@@ -117,8 +117,8 @@ Status read_item(env::File& file, uint64_t at, uint32_t seed, Item& item) {
 // Payloads up to this size are copied into one buffer, which is cheaper than giving each its own
 // element in the vectored write.
 constexpr size_t kSmallPayloadBytes = 2 * 1024;
-// A batch's buffer is reused for the next batch. It is freed instead if its capacity exceeds this
-// size and the batch used at most a quarter of it.
+// A batch's buffer is normally reused for the next batch. A buffer larger than this size is freed
+// if the batch filled at most a quarter of the buffer.
 constexpr size_t kKeptBytes = 1024 * 1024;
 
 void clear_and_trim(std::string& bytes) {
@@ -134,7 +134,7 @@ void clear_and_trim(std::string& bytes) {
 Result<Wal::Opened> Wal::open(env::Disk& disk, env::Clock& clock, env::Timer& timer,
                               const Options& options) {
   if (options.segment_bytes == 0 || options.segment_bytes > limits::kWalSegmentBytesMax) {
-    return Status{Code::kInvalidArgument, "segment_bytes is out of range"};
+    return Status{Code::kInvalidArgument, "segment_bytes must be between 1 byte and 1 GiB"};
   }
   RETURN_IF_ERROR(disk.make_directory(options.directory));
   auto recovered = recover(disk, options);
@@ -173,7 +173,7 @@ Log::~Log() { timer_.cancel(timer_id_); }
 
 // Rewrites the segment's batches after number `durable`, so that the next sync really stores them.
 // If a sync failed before the restart, the page cache may still return bytes that never reached the
-// disk. It considers those pages clean, so a sync alone would not write them.
+// disk. The kernel considers those pages clean, so a sync alone would not write them.
 static Status write_again(Segment& segment, uint64_t durable) {
   for (size_t i = segment.places.size(); i > 0 && segment.first_batch + i > durable + 1; --i) {
     const Place& place = segment.places[i - 1];
@@ -239,8 +239,9 @@ Status Log::begin(const Recovered& recovered) {
   segments_.adopt_newest(recovered.newest);
   RETURN_IF_ERROR(segments_.begin(recovered.next_segment, recovered.next_batch));
   begun_ = true;
-  // Write a batch into the new segment at once. Its number tells a later recovery where the
-  // previous segment ends, so that incomplete batches at the end of that file are ignored.
+  // Write a batch into the new segment at once. The number of this batch tells a later recovery
+  // where the previous segment ends, so that incomplete batches at the end of the previous segment
+  // are ignored.
   return write_opening();
 }
 
@@ -285,8 +286,8 @@ Item& Log::start_item(PinnedGroup& group, ItemKind kind) {
 
 uint32_t Log::add_item(PinnedGroup& group) {
   Batch& batch = open_->batch;
-  // `back` is the distance, in batches, to the group's previous item. It cannot be set in
-  // start_item(), because it is only known now which batch this item goes into.
+  // `back` links the item to the group's previous item by their distance in batches. start_item()
+  // cannot set it, because the item's batch is not yet known there.
   item_.back = group.last_batch == 0 ? 0 : batch.number() - group.last_batch + 1;
   if (group.last_batch != batch.number()) {
     open_->touched.push_back(&group);
@@ -344,10 +345,10 @@ void Log::fetch_ahead(GroupId id) const {
   }
 }
 
-// Writes the records that replace entries lost on disk (a hole), and returns how many of `records`
-// it has handled. If the first record lies in a hole, records count as repairs for as long as their
-// terms match the terms in the log. Unlike an ordinary append, a repair does not truncate the
-// entries after it.
+// Repairs holes (entries lost on disk) from the start of `records`, and returns the number of
+// records consumed. Does nothing unless the first record lies in a hole. Stops at the first record
+// whose index and term are not in the log. Unlike an ordinary append, a repair does not truncate
+// the later entries.
 size_t Log::append_into_holes(PinnedGroup& group, std::span<const Record> records) {
   const GroupLog& log = group.log;
   const auto known = [&](const Record& record) {
@@ -378,8 +379,8 @@ void Log::append_state(PinnedGroup& group) {
   add_item(group);
 }
 
-// The records are split into items so that a batch stays within its size, but one record is never
-// split.
+// Appends the records to the log as one or more items, so that each batch stays within its size
+// limit. A single record is never split.
 void Log::append_records(PinnedGroup& group, ItemKind kind, std::span<const Record> records) {
   while (!records.empty()) {
     uint64_t bytes = 0;
@@ -491,8 +492,9 @@ uint64_t Log::bytes_of(GroupId id) const {
   return group->stuck ? UINT64_MAX : group->log.bytes();
 }
 
-// Subtracts the entries after `index` from the total. That is faster than adding up the entries
-// through `index`, which is usually a snapshot's index and so near the end of the log.
+// Returns the approximate size of the group's entries up to `index`. That index is usually a
+// snapshot's and so near the end of the log. Subtracting the later entries from the total is
+// therefore faster than adding up the earlier ones.
 uint64_t Log::bytes_through(GroupId id, Index index) const {
   const PinnedGroup* group = find(id);
   if (group == nullptr) {
@@ -522,13 +524,13 @@ Stats Log::stats() const {
 // The sync policy decides when a batch becomes durable:
 //
 //   kAlways    each batch is synced by the write itself.
-//   kInterval  batches are only written; the timer asks for a synced one.
+//   kInterval  batches are only written; a timer periodically requests a sync.
 //   kNever     batches are only written.
 //
 // Under every policy, a segment is synced before the next one is started, so only the newest
 // segment can have unsynced batches. After an idle period, an empty batch is written whose header
-// says that the previous one is durable. Without it, corruption in the last batch could not be told
-// from a torn write.
+// says that the previous batch is durable. Without that empty batch, corruption in the last batch
+// could not be told from a torn write.
 
 bool Log::dirty() const { return !open_->batch.empty() || !sealed_.empty(); }
 
@@ -540,8 +542,8 @@ void Log::flush(FlushDone done) {
     start_write();
     return;
   }
-  // Nothing is left to write, or the log has failed. The callback still must not run inside this
-  // call.
+  // The result is already known: nothing is left to write, or the log has failed. Defer `done`
+  // anyway, because it must never run before this function returns.
   deferred_.push_back(std::move(done));
   if (deferred_.size() == 1) {
     timer_.defer([this, alive = std::weak_ptr<bool>(alive_)] {
@@ -624,7 +626,8 @@ Result<std::vector<std::string_view>> Log::launch() {
   return pieces;
 }
 
-// Returns BatchHeader::depth: the number of batches from the oldest needed one to this one.
+// Returns the value for BatchHeader::depth: the number of batches from the start of the oldest
+// segment that is still needed through `batch`.
 uint32_t Log::depth(const OpenBatch& batch) {
   size_t i = 0;
   while (segments_.at(i).number < batch.oldest) {
@@ -712,8 +715,9 @@ void Log::finish_waiting() {
   }
 }
 
-// After a failed write or sync the contents of the disk are unknown, and a second sync that
-// succeeds would prove nothing: the kernel has dropped the pages that it could not write.
+// Puts the log into the failed state, and fails all pending flushes. A failed write or sync is not
+// retried. The kernel has dropped the pages that it could not write, so a second sync could succeed
+// although the data is not on disk.
 void Log::fail(Status status) {
   failed_ = std::move(status);
   std::vector<FlushDone> done;
@@ -805,7 +809,7 @@ Status Log::load_item(const Where& where, const Run& run, Item& item) {
   return other.ok() || other.code() == Code::kUnavailable ? other : first;
 }
 
-// Reads payload bytes of a batch without verifying them. The result may be short.
+// Reads payload bytes of a batch without verifying their checksums. May return fewer than `bytes`.
 Result<Buffer> Log::load_payloads(const Where& where, uint64_t batch, uint32_t offset,
                                   uint32_t bytes) {
   std::string out(bytes, '\0');
@@ -895,8 +899,8 @@ Status Log::read_run(PinnedGroup& group, std::pair<Index, Index> range, size_t& 
 
 // Marks an unreadable entry as lost (a hole), so that Raft fetches it from a peer. An I/O error,
 // unlike a bad checksum, may be temporary. So after an I/O error, the entry is marked only if the
-// group is known to have another replica to fetch it from. That is not yet known while the log is
-// still being opened.
+// group is known to have another replica to fetch it from. While the log is being opened, the
+// replicas are unknown, so an I/O error marks nothing.
 Status Log::lose_entry(PinnedGroup& group, Index index, Status why) {
   const auto is_alone = [&] {
     return options_.is_alone != nullptr && options_.is_alone(group.log.group(), nullptr);
@@ -1010,8 +1014,8 @@ void Log::maintain() {
   }
 }
 
-// Returns how many segments old an entry must be before it is copied into the newest segment.
-// Copying keeps one lagging group from holding on to segments that the others no longer need. But
+// Returns the age, counted in segments, at which an entry is copied into the newest segment.
+// Copying keeps one lagging group from holding on to segments that other groups no longer need. But
 // if the segments are full of live entries, copying frees nothing and would never end. So the
 // result is at least twice the number of segments that all live entries would fill.
 uint64_t Log::window() {
@@ -1080,8 +1084,8 @@ bool Log::rewrite(PinnedGroup& group, Segment& segment, uint64_t& budget) {
     const Index last = group.log.end_of(static_cast<size_t>(run - runs.begin()));
     size_t bytes_left = std::max<uint64_t>(budget, 1);
     std::vector<Record> records;
-    // If the read fails, read_run() usually marks the bad entry as a hole, so the loop moves past
-    // it. `records` then holds the entries before the bad one.
+    // If an entry is unreadable, `records` gets only the entries before it. read_run() usually
+    // marks the unreadable entry as lost (a hole), so the next iteration skips that entry.
     const Status status = read_run(group, {run->first, last}, bytes_left, records);
     if (records.empty()) {
       if (status.code() == Code::kUnavailable) {

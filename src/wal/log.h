@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Log: the implementation of Wal. It collects items in the open batch, writes one batch at a time,
-// and maintains the segments.
+// Log: the implementation of Wal. It collects items (changes to a group's log or state) in the open
+// batch, writes one batch at a time, and maintains the segments.
 //
 //   append --> open batch --flush--> in flight --synced--> callbacks, segments freed
 //                 ^  collects meanwhile  |
@@ -48,7 +48,7 @@ class Batch {
   // Adds a payload and returns its offset from the start of the batch's payloads. The payloads of
   // one item must be added consecutively.
   uint32_t add_payload(const Buffer& payload);
-  // Returns the item's offset in the directory.
+  // Adds an item to the batch's directory (its table of contents), and returns its offset there.
   uint32_t add_item(const Item& item);
 
   // Completes `header` and returns the byte ranges to write, in order: header, directory, payloads,
@@ -85,15 +85,15 @@ class Batch {
   std::string tail_;
 };
 
-// The in-memory state of one group. It is also an element of a linked list: each segment lists the
-// groups that still need it, and so keep it from being freed ("pin" it).
+// The in-memory state of one group. A group "pins" the oldest segment that it still needs, which
+// keeps that segment from being freed. The groups that pin the same segment form a linked list.
 struct PinnedGroup {
   explicit PinnedGroup(GroupLog entries) : log(std::move(entries)) {}
 
   GroupLog log;
   uint16_t life = 0;  // incarnation; changes when the group is removed and created again
-  // The numbers of the batches with the group's last item, its newest hard state, and its newest
-  // compaction point.
+  // Batch numbers. They say which batch holds the group's latest change of any kind, its newest
+  // hard state, and its newest compaction point.
   uint64_t last_batch = 0;
   uint64_t state_batch = 0;
   uint64_t bounds_batch = 0;  // 0 if no compaction point has been written
@@ -193,7 +193,8 @@ class Log final : public Wal {
   void unpin(PinnedGroup& group);
   void maintain();
   [[nodiscard]] bool maintain_oldest(Segment& segment, uint64_t& budget);
-  // The age, in segments, at which an entry is copied into the newest segment.
+  // Returns how many segments an entry may fall behind the newest segment. It is then copied
+  // forward, so that its old segment can be freed.
   [[nodiscard]] uint64_t window();
   [[nodiscard]] bool rewrite(PinnedGroup& group, Segment& segment, uint64_t& budget);
 
@@ -225,8 +226,8 @@ class Log final : public Wal {
   uint32_t written_oldest_ = 1;  // `oldest` of the last written batch
   uint32_t durable_oldest_ = 1;  // `oldest` of the last durable batch
   uint32_t flying_known_ = 1;    // durable_oldest_ at the time when the batch in flight was sealed
-  // The segments before this number can be freed once the last written batch is synced. It is the
-  // value that durable_oldest_ had when that batch's header was filled in.
+  // The segments before this number can be freed once the last written batch is synced. That
+  // batch's header records that an earlier batch, which declared them unneeded, is durable.
   uint32_t written_known_ = 1;
   std::deque<Waiting> waiting_;
   std::vector<FlushDone> deferred_;

@@ -7,7 +7,7 @@
 
 namespace quorate::wal {
 
-// `read` must return a Result. Only kUnavailable is retried.
+// Calls `read`, which must return a Result, and retries a few times if it fails with kUnavailable.
 template <class Read>
 auto read_persistently(Read read) {
   constexpr int kTries = 5;

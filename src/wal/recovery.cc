@@ -13,12 +13,7 @@
 namespace quorate::wal {
 namespace {
 
-// Replay (below) applies the items of all batches in order. Every item points back to the batch
-// with the previous item of its group, so a lost item is detected at the group's next item. If a
-// group has no item after a lost batch, recovery must assume that the group has lost data.
-//
-// BatchCheck is the result of verifying the checksums of one batch.
-
+// The result of verifying the checksums of one batch.
 struct BatchCheck {
   std::vector<std::string> bad;  // one message per payload with a bad checksum
   bool lost_items = false;
@@ -31,6 +26,9 @@ struct BatchCheck {
 
 [[nodiscard]] BatchCheck check_batch(const SegmentBytes& segment, const FoundBatch& batch);
 
+// Rebuilds each group's log by applying the items of all batches in order. Every item points back
+// to the batch with its group's previous item, so a lost item is detected at the group's next item.
+// If a group has no item after a lost batch, recovery must assume that the group has lost data.
 class Replay {
  public:
   explicit Replay(std::vector<uint8_t> kinds_kept) : kinds_kept_(std::move(kinds_kept)) {}
@@ -40,8 +38,9 @@ class Replay {
   // Applies the items of one batch. Payload checksums are verified again only if `check` found a
   // bad payload.
   void apply(const SegmentBytes& segment, const FoundBatch& batch, const BatchCheck& check);
-  // Records that batch `first`, or a part of it, and perhaps later batches are lost. Every group
-  // may then lack entries at the end of its log, until its next item shows whether it was affected.
+  // Records a loss of data that begins in batch `first` and may extend to later batches. Every
+  // group is then assumed to lack entries at the end of its log, until its next item shows
+  // otherwise.
   void lose_batches(uint64_t first);
   [[nodiscard]] std::map<GroupId, RebuiltGroup> take_groups();
 
@@ -134,8 +133,8 @@ RebuiltGroup& Replay::group_of(const Item& item, uint64_t batch) {
   const auto [at, fresh] = groups_.try_emplace(item.group, item.group);
   RebuiltGroup& group = at->second;
   group.life = item.life;
-  // `before` is the batch that holds the group's previous item. If the replay has not seen that
-  // item, it was lost, unless it lies in a freed segment (before begin_).
+  // `before` is the batch that holds the group's previous item. An item that the replay has not
+  // seen counts as lost, unless its batch was freed (is older than begin_).
   const uint64_t before = item.back == 0 ? 0 : batch + 1 - std::min(item.back, batch + 1);
   if (before != group.last_batch && (!fresh || before >= begin_)) {
     group.missed = true;
@@ -145,9 +144,9 @@ RebuiltGroup& Replay::group_of(const Item& item, uint64_t batch) {
   return group;
 }
 
-// Called when items of the group were lost and a later item shows that its log reaches `last`,
-// whose term is `term`. The lost items may have replaced any uncommitted entry, so all entries
-// after the commit index become a hole. Their terms are unknown, except that of `last`.
+// Marks the group's uncommitted entries through `last` as lost (a hole). Called when some of the
+// group's WAL items are missing, because those items may have overwritten any uncommitted entry. A
+// later item has shown that entry `last` has the term `term`. The other terms are unknown.
 void Replay::doubt(RebuiltGroup& group, Index last, Term term) {
   const Index from = std::max(group.log.state().commit, group.log.compacted()).next();
   if (from <= last) {
@@ -157,11 +156,11 @@ void Replay::doubt(RebuiltGroup& group, Index last, Term term) {
   }
 }
 
-// Assigns a term to lost entries whose real term is unknown: the term of the first entry after
-// them. Raft repairs a lost entry with any peer's entry of the same index and term, so the guess
-// must never match a wrong entry. This guess is safe: a peer's entry with that term was written by
-// the same leader as the entry after the gap, so it must be the lost entry. An older term could
-// match an entry that was never committed.
+// Guesses the unknown term of lost entries: they get the term of the first entry after the gap.
+// Raft repairs a lost entry with any peer's entry of the same index and term, so the guess must
+// never match a wrong entry. This guess is safe: a peer's entry with that term was written by the
+// same leader as the entry after the gap, so it must be the lost entry. An older term could match
+// an entry that was never committed.
 void Replay::bound_guesses(GroupLog& log) {
   const std::vector<Run> runs = log.runs();
   for (size_t i = runs.size(); i > 0; --i) {
@@ -360,7 +359,8 @@ class Recovery {
   uint64_t durable_ = 0;
   uint64_t expected_ = 0;  // the number of the next batch; 0: not known yet
   bool ended_ = false;
-  // True if a batch was found in the segment that the marker file "newest-N" names.
+  // True if a batch was found in the newest synced segment. The name of the marker file "newest-N"
+  // records that segment's number.
   bool has_newest_ = false;
 };
 
@@ -403,10 +403,10 @@ Result<SegmentBytes*> Recovery::load(size_t i) {
 }
 
 // The first pass: reads batch headers to find the last durable batch and the oldest needed segment.
-// It scans from the newest segment backwards. It normally stops at the first segment with a durable
-// batch, because older headers cannot report a later durable batch. But if a needed segment seems
-// to be missing, it reads all headers: one written before a crash may have declared that segment
-// unneeded, even though later headers do not.
+// It scans from the newest segment backwards. The scan normally stops at the first segment with a
+// durable batch, because older headers cannot report a later durable batch. If a needed segment
+// seems to be missing, the scan continues: an older header, written before a crash, may be the only
+// record that the segment is no longer needed.
 Status Recovery::find_evidence() {
   // The number of all-zero segments at the end of the log. Each attempt to start the node on a full
   // disk leaves such a segment behind.
@@ -451,8 +451,8 @@ Status Recovery::find_evidence() {
 }
 
 // Called if no batch was found. That is harmless if there are no segments, or if the process
-// crashed while writing the very first batch. Anything more on disk means that the log was
-// destroyed, which is an error.
+// crashed while writing the very first batch. A later segment, or data beyond the first
+// kOpeningBytes, shows that a log existed and was destroyed. That is an error.
 Status Recovery::check_unborn() {
   constexpr size_t kOpeningBytes = 4096;
   if (out_.unreadable) {
@@ -475,8 +475,7 @@ Status Recovery::check_unborn() {
 // Detects that the newest segment was deleted, zeroed or truncated within its first header. The
 // only evidence is the marker file "newest-N", which names a segment that has had a synced batch.
 void Recovery::check_newest() {
-  // The marker file is only updated after a sync, so it may be out of date and name a freed
-  // segment.
+  // An outdated marker file may name a segment that has since been freed. That is not damage.
   if (out_.newest == 0 || has_newest_ || (out_.log != 0 && out_.newest < out_.oldest)) {
     return;
   }
@@ -495,9 +494,9 @@ void Recovery::drop_freed() {
     out_.garbage.push_back(files_.front().name);
     files_.erase(files_.begin());
   }
-  // Report it if the oldest needed segment is missing. This is only necessary if its first batch
-  // number (needed_from) is unknown; otherwise replay_segment() reports exactly which batches are
-  // lost.
+  // If the oldest needed segment is missing, replay_segment() normally reports the lost batches. It
+  // cannot do so if the segment's first batch number (needed_from) is unknown, so report that case
+  // here.
   if (!files_.empty() && files_.front().number > out_.oldest && out_.needed_from == 0) {
     note_damage("segment " + std::to_string(out_.oldest) + " is missing");
     out_.groups_unknown = true;
@@ -512,8 +511,8 @@ uint64_t Recovery::first_number(size_t i) {
     if (!file.ok()) {
       break;
     }
-    // The header at the start of the file usually has the number. If it is damaged, the whole
-    // segment is searched.
+    // Read the batch number from the file's first header. If that header is damaged, search the
+    // whole segment for a batch.
     std::string head(kHeaderBytes, '\0');
     const auto got = (*file)->read(0, head);
     const auto header = decode_header(head, HeaderSide::kHead);

@@ -1,14 +1,15 @@
 // SPDX-License-Identifier: Apache-2.0
-// Recovery: restores the groups from the segments of a directory, and finds damage.
+// Recovery: restores the logs of the Raft groups from the WAL's segment files, and detects damage.
 //
 // There are two passes. The first finds the highest batch number that any header reports as
 // durable, and the oldest segment that is still needed. The second replays the batches in order:
-//   - an intact batch is applied;
-//   - a damaged batch that was synced is applied without its damaged entries, which become holes.
-//     If its directory is lost too, every group that it may have touched becomes suspect;
-//   - a damaged batch that is not known to be synced was never acknowledged, and the log ends
-//     before it. But if each damaged payload is off by a single bit, the write was complete and
-//     the damage is bit rot. The batch is then treated like a synced one.
+//   - An intact batch is applied.
+//   - A damaged batch that was synced is applied without its damaged entries, which become holes.
+//     If the batch's list of entries (its directory) is lost too, every group that may have had
+//     entries in the batch is marked as possibly incomplete (tail_suspect()).
+//   - A damaged batch that is not known to be synced counts as a torn, unacknowledged write, and
+//     the log ends before it. Exception: if each damaged payload is off by a single bit, the cause
+//     is bit rot after a complete write, and the batch is treated as synced.
 #pragma once
 
 #include <map>
@@ -34,11 +35,11 @@ struct RebuiltGroup {
   uint64_t bounds_batch = 0;  // the batch with its newest compaction point
   std::vector<Index> marked;  // entries whose kind is in Options::kinds_kept
   bool suspect = false;       // an item records that the group may have lost its last entries
-  // True if whole batches were lost after the group's last item. They may have held items of this
-  // group.
+  // True if whole WAL batches were lost after this group's last readable record. Recovery cannot
+  // tell whether those batches held more records of this group.
   bool uncertain = false;
-  // True if an item of this group was lost, and no later item has recorded the group's state and
-  // last entry.
+  // True if a WAL record of this group is known to be lost, and no later record makes up for the
+  // loss by giving the group's state and last entry.
   bool missed = false;
   [[nodiscard]] bool tail_suspect() const { return suspect || uncertain || missed; }
 };

@@ -24,11 +24,12 @@ constexpr size_t kUnsyncedBytesMax = 8 * kPieceBytes;
 // Preallocation waits this long between two writes of zeros, so that it does not saturate the disk
 // and slow down the log's own writes.
 constexpr Duration kPause = Duration::millis(1);
-// Preallocation is suspended while the log is busy and does not need the new file soon. This is how
-// often wait_and_write_ahead() checks whether to resume.
+// How often wait_and_write_ahead() checks whether to resume preallocating a spare segment file.
+// Preallocation is suspended while the log is busy, unless the spare will be needed soon.
 constexpr Duration kIdleCheckInterval = Duration::millis(8);
 
-// The number after `prefix`, or 0 if the name is not of that form.
+// Parses a file name that consists of `prefix` and a number. Returns the number, or 0 for any other
+// name.
 uint32_t number_in(std::string_view name, std::string_view prefix) {
   if (!name.starts_with(prefix)) {
     return 0;
@@ -188,10 +189,11 @@ void Segments::prepare() {
 }
 
 // Schedules the next write of zeros into the spare file that is being preallocated. These writes
-// delay the log's flushes, so they are suspended while the log is busy, unless they are urgent.
-// They are urgent in two cases. First, no other spare is ready, and this file's zeros are less than
-// 25 % ahead of the log's write position in the newest segment. Second, the log is writing to space
-// that is not preallocated, which slows it down even more.
+// delay the log's flushes, so they are suspended while the log is busy. There are two exceptions:
+// 1. The spare might not be finished in time: no other spare is ready, and its zeroed part is less
+//    than 1.25 times the used part of the newest segment.
+// 2. The log is already writing to space that is not preallocated. That slows the log down more
+//    than the writes of zeros do.
 void Segments::wait_and_write_ahead() {
   if (spares_.size() >= options_.spare_segments) {
     give_up_spare();  // enough freed segments have become spares in the meantime

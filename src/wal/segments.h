@@ -10,9 +10,10 @@
 // So a record of a change (an entry replaced, a group removed) always outlives the records that it
 // changes.
 //
-// A new segment is a renamed spare; its stale bytes cannot be mistaken for new batches. If many
-// groups take snapshots at the same time, the log grows and shrinks in cycles. So the log keeps as
-// many files as it needed at its peak, and does not have to preallocate them again in each cycle.
+// A new segment is made by renaming a spare file. Old bytes in that file cannot be mistaken for new
+// batches (see format.h). If many groups take snapshots at the same time, the log grows and shrinks
+// in cycles. To avoid preallocating files in each cycle, the log keeps as many as it needed at its
+// peak.
 //
 // A spare is filled with zeros in small writes with pauses, so that it delays no flush for long.
 // Without a spare, the log writes into a new, sparse file, which is slower but correct.

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 // The files of the directory:
 //   snapshot-<group>-<index>-<term>        complete, durable
-//   ....new                                being written; removed by the next open
-//   ....part                               being received; the next open finds how far it got
+//   ....new                                being written; removed after a restart
+//   ....part                               being received; can be resumed after a restart
 #include "wal/snapshot_store.h"
 
 #include <algorithm>
@@ -270,9 +270,9 @@ Status Store::publish_now(const SnapshotInfo& info, std::string_view suffix) {
   return Status::success();
 }
 
-// The caller may be destroyed while the rename is in progress: its group may be removed, or a
-// snapshot from the leader may supersede this one. That snapshot may even have the same file name,
-// so settled() only removes the file if nobody else uses the name.
+// The caller may be destroyed during the rename, because its group is removed or a snapshot arrives
+// from the leader. settled() then deletes the renamed file, unless another snapshot uses the same
+// file name, as the leader's snapshot may.
 void Store::publish(const SnapshotInfo& info, std::string_view suffix, std::weak_ptr<bool> wanted,
                     Done done) {
   if (MUTANT(snapshot_counts_before_rename_sync)) {

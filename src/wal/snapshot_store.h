@@ -56,7 +56,7 @@ class SnapshotStore {
                                                                    const std::string& directory);
   // Returns one message for each damaged file that open() found.
   [[nodiscard]] virtual const std::vector<std::string>& notes() const = 0;
-  // The newest complete snapshot of each group that passes its checksums.
+  // Returns, for each group, the newest snapshot that is complete and has valid checksums.
   [[nodiscard]] virtual std::vector<SnapshotInfo> list() const = 0;
   [[nodiscard]] virtual Result<std::unique_ptr<SnapshotReader>> newest(GroupId group) = 0;
   [[nodiscard]] virtual Result<std::unique_ptr<SnapshotWriter>> create(SnapshotInfo info) = 0;
@@ -82,7 +82,7 @@ class SnapshotStore {
 
 // The format of a snapshot file. See docs/formats/snapshot.md.
 //
-//   | head 40 + owner's header | block | block | ... | last, shorter block | foot 32 |
+//   | head (40 bytes) | SnapshotInfo::header | block | ... | shorter block | footer (32 bytes) |
 //
 // A block is a checksum and up to 64 KiB of the body, so any offset can be located without an index
 // and verified on its own. A block's checksum is seeded with the snapshot's identity and the
@@ -131,9 +131,9 @@ struct GoodPart {
 [[nodiscard]] Result<std::string> read_body(env::File& file, const SnapshotInfo& info,
                                             uint64_t offset, size_t bytes_max);
 
-// The file of a snapshot that is being taken or received. It frames the body into blocks, writes
-// whole disk blocks in the background as they fill, and syncs periodically. This keeps it from
-// delaying the loop and the syncs of the log, which clients wait for.
+// Writes the file of a snapshot that is being taken or received, and splits the body into
+// checksummed blocks. Writes run in the background, so that they do not block the event loop. The
+// file is synced periodically, because one large sync would delay the WAL syncs that clients await.
 class GrowingSnapshot {
  public:
   using Done = UniqueFunction<void(Status)>;
@@ -157,7 +157,7 @@ class GrowingSnapshot {
   // Appends bytes to the body. The next call must wait for `done`, which may destroy this object.
   // After a failure all further calls fail, because a file with a gap must not be finished.
   void add(std::string_view body, Done done);
-  // Writes the rest and syncs the whole file.
+  // Writes the buffered bytes and the footer, and syncs the whole file.
   void finish(Done done);
 
   // The fields `bytes` and `crc` of the result are only valid after finish().

@@ -90,9 +90,9 @@ struct Options {
   // An entry that is at least this many segments old is copied into the newest segment, so that the
   // old segment can be freed.
   size_t rewrite_after_segments = 8;
-  // Called after a read error. Must return true if no other node has the group's entries. The log
-  // then does not mark the unreadable entries as lost, because a later read may succeed. During
-  // recovery, `found` describes the group; afterwards it is null.
+  // Called after a read error. Must return true if no other node has the group's entries. No peer
+  // could replace such entries, so the log does not mark them as lost, and a later read may still
+  // succeed. During recovery, `found` describes the group; afterwards it is null.
   std::function<bool(GroupId, const RecoveredGroup* found)> is_alone;
   // Called during recovery, before each segment is read. May be empty.
   std::function<void(size_t done, size_t segments)> on_progress;
@@ -122,9 +122,9 @@ class Wal {
     bool groups_unknown = false;
   };
 
-  // Recovers the log from its segments. Blocks. Returns kCorrupted only for damage that cannot be
-  // attributed to groups. Returns kUnavailable, and changes no file, if data that only this node
-  // has cannot be read.
+  // Recovers the log from its segments. Blocks. Damage to the logs of individual groups is reported
+  // in the result. Returns kCorrupted only if recovery cannot tell which groups are affected.
+  // Returns kUnavailable, and changes no file, if data that only this node has cannot be read.
   [[nodiscard]] static Result<Opened> open(env::Disk& disk, env::Clock& clock, env::Timer& timer,
                                            const Options& options);
   virtual ~Wal() = default;
@@ -140,9 +140,9 @@ class Wal {
   // entry at `index`. In that case the log is emptied, and continues after `index`.
   virtual void compact(GroupId group, Index index, Term term) = 0;
   virtual void remove_group(GroupId group) = 0;
-  // Records that the group no longer lacks entries, because a leader has brought the replica up to
-  // date. Until then every recovery reports `tail_suspect` again. Does nothing if the group is not
-  // suspect.
+  // Clears the group's `tail_suspect` flag, which means that entries may be missing at the end of
+  // its log. Call this once a leader has brought the replica up to date. Until then, the flag
+  // survives restarts. Does nothing if the flag is not set.
   virtual void trust(GroupId group) = 0;
   // True if something was appended since the last flush.
   [[nodiscard]] virtual bool dirty() const = 0;
@@ -152,9 +152,10 @@ class Wal {
   virtual void flush(FlushDone done) = 0;
 
   // Reads the entries from `first` through `last`: as many as fit in `bytes_max`, but at least one.
-  // It blocks, so it returns fewer if the disk is slow. Fails with kNotFound if `first` is
-  // compacted, with kCorrupted for a hole or a bad checksum (which creates a hole), and with
-  // kUnavailable for a read error on data that only this node has.
+  // The call blocks, and stops early on a slow disk to limit the delay. Fails with kNotFound if
+  // `first` is compacted. Fails with kCorrupted if an entry is known to be unreadable (a hole); an
+  // entry with a bad checksum becomes a hole. Fails with kUnavailable after a read error on data
+  // that only this node has.
   [[nodiscard]] virtual Result<std::vector<Record>> read(GroupId group, Index first, Index last,
                                                          size_t bytes_max) = 0;
   // Deletes surplus spare segments, because the disk is full.

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // A box office: no seat is sold twice, whichever server sells it. A display watches the sales, and
-// resumes its watch at another server without missing one.
+// resumes its watch at another server without missing a sale.
 //   box_office [DIRECTORY]
 #include "clients/cpp/examples/example.h"
 
@@ -26,7 +26,8 @@ bool sell(Database& shows, const std::string& show, const std::string& seat,
 
 int main(int count, char** arguments) {
   const example::Cluster cluster = example::open_cluster(count, arguments);
-  // With a single partition, transactions and the order of changes span all keys of the keyspace.
+  // The keyspace has a single partition. So a transaction may use any of its keys, and a watch sees
+  // all changes in order.
   const std::string show = example::fresh("hamlet");
   example::must(cluster.front()->create_keyspace(show), "create a keyspace");
   const auto here = example::must(cluster.front()->keyspace(show), "open the keyspace");

@@ -23,11 +23,13 @@ int main(int count, char** arguments) {
   const auto session =
       database.put("session:42", "anna", {.ttl = quorate::Duration::seconds(1800)});
   const auto many = database.put_many({{"a", "1"}, {"b", "2"}, {"c", "3"}});
-  if (!written.ok() || !session.ok() || !many.ok()) {
-    std::cerr << written.status().to_string() << "\n";
-    return 1;
+  for (const quorate::Status& status : {written.status(), session.status(), many.status()}) {
+    if (!status.ok()) {
+      std::cerr << status.to_string() << "\n";
+      return 1;
+    }
   }
-  // A read at another replica is linearizable, too.
+  // Reads are linearizable on every replica, so this other replica sees the write above.
   const auto entry = cluster->back()->get("greeting");
   std::cout << "greeting = " << (entry.ok() ? entry->value : entry.status().to_string()) << "\n";
   return entry.ok() && entry->value == "hello" ? 0 : 1;

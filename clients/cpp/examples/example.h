@@ -15,7 +15,7 @@ namespace example {
 
 using Cluster = std::vector<std::unique_ptr<quorate::Database>>;
 
-// Returns the value, or ends the program with the reason.
+// Returns the value of `result`. On an error, prints `what` and the error, and exits.
 template <class T>
 T must(quorate::Result<T> result, const char* what) {
   if (!result.ok()) {

@@ -15,7 +15,7 @@ class Flags {
  public:
   explicit Flags(Database& database) : database_(database) {}
 
-  // For requests: reads the local replica, which may be slightly stale.
+  // The fast check for request handlers. It reads the local replica, which may be slightly stale.
   bool is_on(const std::string& name) {
     const auto entry = database_.get("flag:" + name, {.level = quorate::ReadLevel::kEventual});
     return entry.ok() && entry->value == "on";
@@ -53,7 +53,7 @@ int main(int count, char** arguments) {
   example::check(here.set("new-checkout", true, seen), "turned on");
   example::check(!there.set("new-checkout", false, seen),
                  "a write based on a stale read is rejected");
-  example::check(there.get_latest("new-checkout").on, "a linearizable read sees it at once");
+  example::check(there.get_latest("new-checkout").on, "a linearizable read sees the write at once");
   for (int tries = 0; !there.is_on("new-checkout"); ++tries) {
     example::check(tries < 10'000, "the local copy is updated soon");
     std::this_thread::sleep_for(std::chrono::milliseconds(1));

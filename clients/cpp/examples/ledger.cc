@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Transfers money between accounts while nodes fail. Each transfer is one transaction, which is
-// applied once however often it is sent, and a watch receives each of them once and in order.
+// applied exactly once even if it is retried. A watch reports every transfer once, in order.
 //   ledger DIRECTORY [SECONDS HOST:PORT ...]
 #include <quorate/client.h>
 #include <quorate/database.h>

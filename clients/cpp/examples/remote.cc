@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// A client of a remote cluster: sequential calls, pipelined calls, and a coroutine. Without an
-// address, it starts its own node.
+// A client of a remote cluster: sequential calls, pipelined calls, and a coroutine. If HOST:PORT is
+// omitted, this program starts its own node.
 //   remote DIRECTORY [HOST:PORT]
 #include <quorate/client.h>
 #include <quorate/database.h>

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Locks with a remote cluster: mutual exclusion, a semaphore, and leader election. Without an
-// address, it starts its own node.
+// Locks with a remote cluster: mutual exclusion, a semaphore, and leader election. If HOST:PORT is
+// omitted, this program starts its own node.
 //   remote_locks DIRECTORY [HOST:PORT]
 #include <quorate/client.h>
 #include <quorate/locks.h>
@@ -21,7 +21,8 @@ std::unique_ptr<LockSession> session_at(const std::string& address) {
                        "session");
 }
 
-// Each worker passes its fencing token with the write, so a late write is rejected.
+// Each worker passes its fencing token with the write, so the cluster rejects a former lock
+// holder's write once a newer holder has written.
 void take_turns(const std::string& address, Client& client) {
   const std::string name = example::fresh("report");
   std::vector<std::thread> workers;

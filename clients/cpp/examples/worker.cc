@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // A queue consumer that may be killed at any time. It receives jobs in batches and acknowledges
-// them when they are done. Without an address, it starts its own node and sends itself some jobs.
+// them when they are done. Without an address, the program starts a node and queues sample jobs.
 //   worker DIRECTORY [RESP-HOST:PORT QUEUE]
 #include <quorate/queue.h>
 
@@ -13,10 +13,10 @@ using quorate::QueueMessage;
 
 namespace {
 
-// This function does the job. A job may be done twice, if this process dies before it acknowledges.
+// Processes one job. The job is delivered again if this process dies before acknowledging it.
 void resize(const QueueMessage& job) { std::cout << "resized " << job.body << std::endl; }
 
-// Works until no message has come for a while.
+// Processes jobs until the queue has been empty for a while. Returns the number of jobs done.
 uint64_t work(Queue& jobs) {
   uint64_t done = 0;
   for (;;) {

@@ -85,7 +85,7 @@ class Database {
   template <class T>
   using Done = UniqueFunction<void(Result<T>)>;
 
-  // Blocks while the data directory is recovered.
+  // Starts a node in this process. Blocks until the node has recovered its data directory.
   [[nodiscard]] static Result<std::unique_ptr<Database>> open(const DatabaseOptions& options);
   // Starts `nodes` nodes in this process, in directory/node1 and so on, on free ports of the
   // loopback interface.
@@ -144,8 +144,9 @@ class Database {
   [[nodiscard]] Result<Page> find(std::string index, FindOptions options, GetOptions how = {});
 
   // ---- changes ------------------------------------------------------------------------------
-  // Watches the keys that begin with the prefix, from now on or from `after`. `after` is a cursor,
-  // or a revision if all the keys are in one group.
+  // Watches the keys that begin with the prefix. By default, the watch starts now. To resume an
+  // earlier watch, pass its Watch::cursor() as `after`. If all the keys are in one Raft group,
+  // `after` may also be a revision.
   [[nodiscard]] Result<std::unique_ptr<Watch>> watch(std::string prefix, std::string after = {});
 
   // ---- keyspaces ----------------------------------------------------------------------------

@@ -16,9 +16,10 @@
 // protected resource should reject tokens older than the newest it has seen. For keys and queues,
 // pass a Fence to get this check.
 //
-// Calls block, and you can make them from any thread except the node's. A session waits for one
-// lock at a time, so use one session per thread; threads that exclude each other need a session
-// each. A Database must outlive its sessions, and a session must outlive the locks that it holds.
+// Calls block, and you can make them from any thread except the event loop thread of an embedded
+// node. A session waits for one lock at a time, so use one session per thread; threads that exclude
+// each other need a session each. A Database must outlive its sessions, and a session must outlive
+// the locks that it holds.
 #pragma once
 
 #include <cstdint>
@@ -152,26 +153,27 @@ class LockSession {
   [[nodiscard]] Result<Held> acquire_permits(std::string name, Permits permits,
                                              LockOptions options = {});
   // upgrade() converts a shared lock to an exclusive one, ahead of all waiters. It returns the new
-  // token, which later writes must use; Held::token() changes, too. downgrade() converts it back
-  // and keeps the token.
+  // token, which later writes must use; Held::token() changes, too. downgrade() makes the lock
+  // shared again and keeps the token.
   [[nodiscard]] Result<uint64_t> upgrade(const std::string& name, Duration wait);
   [[nodiscard]] Result<uint64_t> downgrade(const std::string& name);
-  // Returns the name and the token of the lock's first holder; kNotFound if the lock is not held.
+  // Returns the owner name and the fencing token of the lock's first holder; kNotFound if the lock
+  // is not held.
   [[nodiscard]] Result<std::pair<std::string, uint64_t>> holder(const std::string& name);
 
   // info(), list(), break_lock() and watch() work on the locks of all owners, not only this
   // session's. info() returns kNotFound if the lock has neither holders nor waiters.
   [[nodiscard]] Result<LockInfo> info(const std::string& name);
-  // Lists one page of the locks in use that begin with the prefix, sorted by name. The page starts
-  // after the name `after`, and is empty at the end.
+  // Lists one page of the locks in use whose names begin with `prefix`, sorted by name. The page
+  // starts after the name `after`. An empty page means that there are no more locks.
   [[nodiscard]] Result<std::vector<LockState>> list(const std::string& prefix,
                                                     const std::string& after = {});
-  // Takes the lock from all of its holders, or from one of them, without their consent. Use it only
-  // if you know that they are gone. Returns the number of holders that lost it.
+  // Forcibly takes the lock from `owner`, or from all holders if `owner` is empty. Use this only if
+  // you know that these holders are dead. Returns the number of holders that lost the lock.
   [[nodiscard]] Result<uint64_t> break_lock(const std::string& name, const std::string& owner = {});
-  // Calls `see` for each lock in use, again whenever the lock has changed, and once more when it
-  // becomes free. It polls four times per second, so it may miss short-lived states. It returns
-  // when `see` returns false or the period is over.
+  // watch() calls `see` for each lock in use whose name begins with `prefix`. It calls `see` again
+  // whenever such a lock changes or becomes free. watch() polls four times per second, so it may
+  // miss short-lived states. It returns when `see` returns false or `period` has passed.
   using See = std::function<bool(const LockState&)>;
   [[nodiscard]] Status watch(const std::string& prefix, const See& see,
                              Duration period = LockOptions().wait);

@@ -42,8 +42,8 @@ struct QueueMessage {
   int64_t produced_at_ms = 0;
 };
 
-// The option structs hold pointers and views instead of strings. This works around compilers that
-// destroy the temporaries in a co_await expression twice.
+// The option structs below hold only pointers and views, so they have trivial destructors. This
+// matters because some compilers destroy a temporary in a co_await expression twice.
 struct SendOptions {
   std::string_view key = {};  // messages of one key are delivered in order, one at a time
   std::string_view id = {};   // deduplication id; later messages with the same id are ignored
@@ -94,8 +94,9 @@ class Queue {
   // own, so that it does not block others.
   [[nodiscard]] Pending<std::vector<QueueMessage>> receive(const ReceiveOptions& options = {});
 
-  // ack(), nack() and extend() return how many of the messages still belonged to this receiver, or
-  // lease_lost if none did. In a coroutine, pass the list as a named variable, not as a temporary.
+  // ack(), nack() and extend() return how many of the messages were still leased to this receiver.
+  // If none was, they fail with lease_lost. In a coroutine, pass the list as a named variable,
+  // because some compilers destroy a temporary in a co_await expression twice.
   using Messages = std::vector<QueueMessage>;
   [[nodiscard]] Pending<uint64_t> ack(const Messages& messages, const Fence* fence = nullptr);
   [[nodiscard]] Pending<uint64_t> ack(const QueueMessage& message, const Fence* fence = nullptr);
@@ -106,7 +107,8 @@ class Queue {
   [[nodiscard]] Pending<uint64_t> extend(const Messages& messages, Duration lease = {},
                                          const Fence* fence = nullptr);
 
-  // Creates the queue if it does not exist. Returns true if it now has the requested settings.
+  // Applies the settings, and creates the queue if it does not exist. The result is true or an
+  // error, never false.
   [[nodiscard]] Pending<bool> configure(const QueueSettings& settings);
   // Returns each partition of the queue with its Raft group, its leader and its message counts.
   [[nodiscard]] Pending<std::vector<QueuePartition>> partitions();

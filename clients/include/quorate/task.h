@@ -26,7 +26,7 @@ namespace quorate {
 template <class T>
 class [[nodiscard]] Pending {
  public:
-  // The shared state that receives the result. The call fills it exactly once.
+  // The state shared with the asynchronous operation, which must call fill() exactly once.
   class Slot {
    public:
     void fill(Result<T> result) {
@@ -57,8 +57,8 @@ class [[nodiscard]] Pending {
     const std::lock_guard lock(slot_->mutex_);
     return slot_->result_.has_value();
   }
-  // Blocks until the result is there and returns it. Call it once, and not on the client's own
-  // thread.
+  // Blocks until the result is available and returns it. Call wait() only once, and never on the
+  // client's I/O thread.
   Result<T> wait() {
     std::unique_lock lock(slot_->mutex_);
     slot_->filled_.wait(lock, [this] { return slot_->result_.has_value(); });

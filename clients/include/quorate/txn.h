@@ -23,9 +23,10 @@ struct Reply {
   std::vector<Reply> items;
 };
 
-// If all comparisons hold, the commands in `then` are executed, otherwise those in `otherwise`, in
-// order and atomically. All keys must be in one group, for example by sharing a {tag}. A command
-// that fails has no effect, but the others are not rolled back.
+// If all comparisons hold, the commands in `then` run. If not, the commands in `otherwise` run.
+// They run in order, with no other command in between. As in Redis, a failed command does not roll
+// back the others; it just has no effect. All keys must be in one Raft group, for example by
+// sharing a {tag}.
 struct Txn {
   struct Compare {
     enum class What : uint8_t { kVersion, kCreated, kRevision, kValue };

@@ -29,8 +29,8 @@ uint64_t number_in(std::string_view name, std::string_view prefix, std::string_v
   return fits ? number : 0;
 }
 
-// Reads the file `archived`. Returns nullopt if it is missing or damaged, and an error if it has an
-// unsupported format version.
+// Reads the archive's status file, named `archived`. Returns nullopt if the file is missing or
+// damaged, and an error if its format version is unsupported.
 Result<std::optional<Archived>> read_archived(const std::string& path) {
   Result<BlockReader> file = BlockReader::open(path);
   if (file.status().code() == Code::kPreconditionFailed) {

@@ -4,7 +4,7 @@
 //
 //   base-00000002.qb   a base backup: the full state at one point in time
 //   log-00000003.ql    the later log entries of all groups
-//   archived           how far the log is synced to disk, so that missing last files are detected
+//   archived           records where the synced log ends, to detect the loss of the newest files
 #pragma once
 
 #include <cstdint>
@@ -25,7 +25,7 @@ struct Archived {
   uint64_t timeline = 0;
   uint64_t gap_ms = 0;  // when the archiver last found a gap
   // The index of the last archived entry of each group, and the time up to which the logs of all
-  // groups are archived. Some of these entries may be newer than that time.
+  // groups are archived. The log of an individual group may be archived beyond that time.
   Position reached = {};
   std::vector<uint64_t> stamps = {};  // timestamps of the entries at `reached`; zero if unknown
 };

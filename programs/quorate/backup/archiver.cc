@@ -88,7 +88,7 @@ Status Archiver::open() {
 }
 
 // Checks that the newest base backup and the log files after it are complete, without reading their
-// data. If they are not, it arranges for a new base backup.
+// data. If anything is missing or damaged, a new base backup is scheduled.
 Status Archiver::check_files() {
   if (archive_.bases.empty()) {
     return Status::success();
@@ -105,8 +105,8 @@ Status Archiver::check_files() {
   }
   written_.cluster = plan->header().cluster;
   if (archive_.archived.has_value() && plan->header().timeline != written_.timeline) {
-    // An earlier run has already reported a gap, and was interrupted before it had finished the new
-    // base backup.
+    // Do not report the same gap twice. An earlier archiver process has already reported it, but
+    // was interrupted before it finished the base backup that follows the gap.
     return Status::success();
   }
   base_ms_ = plan->header().position.at_ms;
@@ -184,8 +184,8 @@ Status Archiver::begin_timeline(const FileHeader& cluster) {
 }
 
 // Handles missing log entries by starting a new timeline (a series of files without a gap). The gap
-// is reported only if the old timeline has a base backup, because otherwise nothing could have been
-// restored from it.
+// is not reported if the old timeline has no base backup, because such a timeline could not be
+// restored anyway.
 void Archiver::note_gap(const std::string& why) {
   if (base_ms_ != 0 || damaged_base_ != 0) {
     gap_ = Status(Code::kCorrupted, why);

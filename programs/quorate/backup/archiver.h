@@ -2,10 +2,10 @@
 // Archiver: keeps an archive up to date. It copies the committed log of every group, takes a new
 // base backup now and then, and removes what is no longer needed.
 //
-// In each round, the archiver asks the cluster for the current log index of every group, and copies
-// the logs up to there. It then writes a mark: a block that records this position and its time.
-// Once a position is synced to disk, the archiver reports it to the cluster. The cluster retains
-// all log entries after the last reported position.
+// In each round, the archiver asks the cluster for its position: the current log index of every
+// group. The archiver copies the logs up to there, and writes a block with the position and the
+// time (a "mark"). After syncing the files, the archiver reports the position to the cluster. The
+// cluster retains all log entries after the last reported position.
 //
 // A timeline is a series of files without a gap. The invariants are:
 //
@@ -57,7 +57,7 @@ class Archiver {
   [[nodiscard]] Status report();
   [[nodiscard]] Status copy_base();
   [[nodiscard]] Status prune();
-  // Forgets everything that was not synced.
+  // Abandons the files that are being written, and returns to the last position that was synced.
   void roll_back();
   void say(const std::string& event, const std::string& text);
 

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "programs/quorate/backup/backup.h"
 
-// quorate backup: saves a running cluster to one file, or continuously to an archive that also has
-// the log of every later change. It also verifies and restores both kinds of backup.
+// quorate backup: creates, verifies and restores backups of a running cluster. A backup is either a
+// single file, or an archive: a directory with base backups and the log of all later changes.
 #include <unistd.h>
 
 #include <boost/json/serialize.hpp>
@@ -83,8 +83,8 @@ Exit create(Session& asked) {
             ? status.saying(status.message() + "; if a majority is lost for good, use --survivor")
             : status);
   }
-  // Tell the cluster, which reports the time of the last backup as a metric. A failure is ignored,
-  // because the backup itself is complete.
+  // Notify the cluster that a backup was made, so that it can update its metric for the time of the
+  // last backup. A failure of this call is ignored, because the backup itself is complete.
   if (!is_survivor) {
     (void)session.call({.method = "POST", .target = "/cluster/backups"});
   }
@@ -245,7 +245,7 @@ const Command kCommands[] = {
      "ARCHIVE",
      "Stop keeping the log for an archive that is no longer updated.",
      "'quorate backup follow' prints the name of its archive, and 'quorate cluster status' names\n"
-     "those that lag. The files of the archive are not touched. Example:\n"
+     "lagging archives. This command does not touch the archive's files. Example:\n"
      "  quorate backup forget 5f0c2a91b7d3",
      {},
      1,
@@ -280,8 +280,8 @@ std::span<const Command> backup_commands() { return kCommands; }
 Exit backup_main(const std::vector<std::string>& words, Io& io) {
   constexpr std::string_view kIntro =
       "Backups of a running cluster: one file with checksums, or an archive of every change.";
-  // "quorate backup FILE" is short for "quorate backup create FILE", but only if FILE is - or has a
-  // dot or a slash. Any other word is more likely a misspelt command.
+  // "quorate backup FILE" is short for "quorate backup create FILE". In the short form, FILE must
+  // be "-", or contain a dot or a slash. Any other word is more likely a misspelt command.
   const auto is_command = [](const std::string& word) {
     return word != "-" && (word.starts_with("-") || word.find_first_of("./") == std::string::npos);
   };

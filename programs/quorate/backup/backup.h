@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// quorate backup, quorate restore: copies of a cluster's data, made while it serves.
+// The commands "quorate backup" and "quorate restore". The cluster stays online during a backup.
 #pragma once
 
 #include <span>

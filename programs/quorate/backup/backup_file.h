@@ -19,7 +19,8 @@ namespace quorate::cli {
 
 inline constexpr uint32_t kBackupFormat = 4;
 
-// A position in the logs of all groups. It covers every write that was acknowledged before `at_ms`.
+// One log index per group. Every write acknowledged before the time `at_ms` is at or before the
+// index of its group.
 struct Position {
   uint64_t at_ms = 0;
   std::vector<uint64_t> indexes = {};  // by group, beginning with the meta group
@@ -37,8 +38,8 @@ struct FileHeader {
   };
   std::string cluster = {};
   uint64_t partitions = 0;  // of the default keyspace
-  // Identifies a series of archive files with a continuous log. It changes when log entries are
-  // lost.
+  // Archive files with the same timeline form a log without gaps. A new timeline begins when log
+  // entries are lost.
   uint64_t timeline = 0;
   Position position = {};
   std::vector<Snapshot> snapshots = {};  // by group
@@ -69,7 +70,8 @@ struct LogEntry {
 // Decodes the body of a kLog block. Fails if it is empty, malformed or has trailing bytes.
 [[nodiscard]] Result<std::vector<LogEntry>> decode_entries(std::string_view body);
 
-// After a failed write the file may end in part of a block, so the writer must be discarded.
+// Writes a file block by block. Discard the writer after a failed write, because the file may then
+// end with an incomplete block.
 class BlockWriter {
  public:
   enum class Mode : uint8_t {

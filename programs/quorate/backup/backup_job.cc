@@ -33,7 +33,8 @@ Result<LogPage> ask_log(Session& session, Target target, uint32_t group, uint64_
                  entries->back().at};
 }
 
-// A failure is ignored, because a node also releases the snapshots after a timeout.
+// Asks the nodes to release the backup's snapshots. Errors are ignored, because a node releases
+// idle snapshots after a timeout anyway.
 BackupJob::~BackupJob() {
   client::Options options = session_.client_options();
   options.timeout = std::min(options.timeout, Duration::seconds(1));
@@ -80,10 +81,10 @@ Result<bool> BackupJob::step() {
   return false;
 }
 
-// Keeps the backup's snapshots open on nodes that are not currently being read. A node releases
-// them after ten idle minutes, so this sends a small log read once a minute. It does not repeat the
-// "open" request, because a restarted node would then open a different snapshot. Errors are
-// ignored: they will occur again when that node's groups are copied.
+// Keeps the backup's snapshots open on nodes that are not currently being read. A node releases its
+// snapshots after ten idle minutes, so this function reads a little of the node's log once a
+// minute. Repeating the "open" request would be wrong, because a restarted node would open a
+// different snapshot. Errors are ignored: they will recur when that node's groups are copied.
 void BackupJob::keep_alive() {
   const auto now = std::chrono::steady_clock::now();
   if (now - kept_alive_at_ < std::chrono::minutes(1)) {

@@ -29,8 +29,8 @@ struct LogPage {
   Block block;
   Stamp last_at;
 };
-// Fetches some of a group's entries after `after`, up to `through`. `target` is the path
-// /cluster/backup/log with any further parameters.
+// Fetches one page of a group's log entries, from the index range (after, through]. `target` is the
+// path /cluster/backup/log with any further parameters.
 [[nodiscard]] Result<LogPage> ask_log(Session& session, Target target, uint32_t group,
                                       uint64_t after, uint64_t through);
 

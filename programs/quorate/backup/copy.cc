@@ -90,8 +90,8 @@ const std::string& tag_in_slot_of(std::string_view key) {
   return kTags[slot_of(key)];
 }
 
-// Counts the keys that an AtomicWriter has stored, and those that it has left alone because a
-// client created them during the restore.
+// Counts how many keys an AtomicWriter has stored, and how many it has skipped because a client
+// created a key of the same name during the restore.
 class KeyCounter final : public Peer {
  public:
   explicit KeyCounter(Peer& target) : target_(target) {}
@@ -125,9 +125,10 @@ constexpr int64_t kFieldExpiryMillisMax = (int64_t{1} << 46) - 1;  // the limit 
 constexpr int64_t kTemporaryTtlMillis = 24 * 3'600'000;
 constexpr int64_t kRemainderTtlMillis = 3'600'000;
 
-// RemainderExpirer adds a PEXPIRE NX for each temporary key of the AtomicWriter below to every
-// request. If such a key is evicted while it is being built, the next command recreates it without
-// a TTL. The PEXPIRE ensures that this partial key expires even if the restore is killed.
+// RemainderExpirer ensures that the temporary keys of an AtomicWriter expire even if the restore is
+// killed. If a temporary key is evicted while it is being built, the next command recreates the key
+// without a TTL. So this class appends to each request a PEXPIRE NX for every temporary key that
+// the request writes.
 class RemainderExpirer final : public Peer {
  public:
   explicit RemainderExpirer(Peer& target) : target_(target) {}
@@ -230,8 +231,8 @@ class AtomicWriter final : public KeySink {
     return Status::success();
   }
 
-  // Deletes the temporary keys after an error. They may be what keeps the cluster at its memory
-  // limit.
+  // Deletes the temporary keys after an error, to free their memory. The error may have been that
+  // the cluster reached its memory limit.
   void discard() {
     std::vector<Strings> commands;
     for (const Staged& staged : staged_) {
@@ -248,8 +249,8 @@ class AtomicWriter final : public KeySink {
     std::string name;  // the temporary key under which the collection is built
     int64_t expires_millis = 0;
     bool is_created = false;  // stays false for a hash whose fields have all expired
-    // The HPEXPIREAT commands of a hash, which are sent after all its fields. Otherwise the first
-    // fields could expire early, which would delete the then empty key.
+    // The HPEXPIREAT commands of a hash. They are sent only after all fields are written. If they
+    // were sent earlier, all fields written so far could expire, which would delete the key.
     std::vector<Strings> field_expiries = {};
     int64_t last_field_expires_millis = 0;
     size_t fields = 0;
@@ -275,14 +276,14 @@ class AtomicWriter final : public KeySink {
       const Staged& staged = all[at];
       const bool is_whole = staged.is_created && (*ttls)[at].number > kRemainderTtlMillis;
       if (staged.is_created && !is_whole && !staged.has_expired()) {
-        failures.emplace(staged.key, "it was evicted or has expired while it was being copied");
+        failures.emplace(staged.key, "the key was evicted or expired while it was being copied");
       }
       if (is_whole && !failures.contains(staged.key)) {
         ready.push_back(&staged);
       }
     }
-    // The cluster may refuse PEXPIREAT, for example after a clock jump. Its reply is checked before
-    // the RENAME, which would otherwise publish the key with the TTL of the temporary key.
+    // Set the final expiry times, and check the replies before any RENAME. If the cluster refuses
+    // PEXPIREAT, for example after a clock jump, the key must not be published with the wrong TTL.
     std::vector<const Staged*> expiring;
     for (const Staged* staged : ready) {
       if (staged->expires_millis != 0) {
@@ -291,8 +292,8 @@ class AtomicWriter final : public KeySink {
       }
     }
     RETURN_IF_ERROR(run_for(expiring, std::exchange(commands, {})));
-    // PERSIST is sent together with RENAME, so that an interrupted restore does not leave a
-    // temporary key without a TTL.
+    // A key that must not expire needs a PERSIST to remove its temporary TTL. Send the PERSIST in
+    // the same request as the RENAME, so that an interruption leaves no permanent temporary key.
     std::vector<const Staged*> owners;
     for (const Staged* staged : ready) {
       if (failures.contains(staged->key)) {
@@ -374,8 +375,9 @@ class Copier {
   const Stamp then_;  // the moment of the backup
   const Stamp now_;   // the time against which TTLs are judged
   std::vector<kv::Keyspace> keyspaces_;
-  // The settings of the queues, which are applied after all messages are copied. The messages may
-  // exceed a queue's limits, and must not be consumed before all are there.
+  // The original settings of the queues, which are applied only after all messages are copied.
+  // Until then, each queue is paused and has no size limits, so that all messages fit and none is
+  // consumed early.
   std::map<std::string, queue::Settings> queue_settings_;
   std::set<std::pair<std::string, std::string>> indexes_;  // the keyspace and the request body
 };
@@ -400,7 +402,8 @@ Status Copier::run() {
 
 // ---- keyspaces ----------------------------------------------------------------------------------
 
-// Lists each keyspace, followed by its other 15 databases. Those have no settings of their own.
+// Fills keyspaces_ with the keyspaces to restore. Each keyspace is followed by its Redis databases
+// 1 to 15, which have no settings of their own.
 Status Copier::select_keyspaces(const meta::State& catalogue) {
   std::vector<kv::Keyspace> parents = {{.name = std::string(kv::kDefaultKeyspace)}};
   for (uint32_t group = 1; group <= plan_.header().partitions; ++group) {
@@ -432,7 +435,7 @@ Status Copier::select_keyspaces(const meta::State& catalogue) {
                 [&](const auto& each) { return std::ranges::count(selected, each.name) == 0; });
   if (keyspaces_.empty()) {
     return Status(Code::kNotFound,
-                  "there was no keyspace " + shown(*options_.keyspace) + " at that moment");
+                  "there was no keyspace " + shown(*options_.keyspace) + " at the restore point");
   }
   for (const GroupId group : keyspaces_.front().partitions) {
     if (!plan_.is_exact(group.value())) {
@@ -444,9 +447,10 @@ Status Copier::select_keyspaces(const meta::State& catalogue) {
   return Status::success();
 }
 
-// A keyspace that already exists keeps its settings, with two exceptions. The default keyspace gets
-// those of the backup. And a keyspace without a quota gets the quota of the backup, because an
-// interrupted restore may have created it.
+// Creates the keyspace in the cluster. If the keyspace already exists, it keeps its settings, with
+// two exceptions. The default keyspace gets the settings from the backup. A keyspace without a
+// quota later gets the quota from the backup, because an interrupted restore may have created the
+// keyspace without setting its quota.
 Status Copier::create_keyspace(kv::Keyspace& keyspace) {
   boost::json::object settings = {{"compress_above", keyspace.settings.compress_above}};
   if (keyspace.object == 0) {
@@ -575,8 +579,9 @@ Status Copier::copy_page(Peer& source, const std::string& keyspace, Strings keys
   return Status::success();
 }
 
-// Copies the Redis settings, scripts and functions of a keyspace, and notes its indexes. Scripts
-// that only EVAL has cached are skipped, because SCRIPT LOAD would exempt them from eviction.
+// Copies the Redis settings, scripts and functions of a keyspace. Its index definitions are saved
+// in indexes_, to be created later. Scripts that were cached only by EVAL are skipped: copying a
+// script takes a SCRIPT LOAD, which would exempt the script from eviction.
 Status Copier::copy_scripts(Rebuilt& group, const kv::Keyspace& keyspace) {
   const auto& keys = group.service<kv::State>(ServiceId::kKv);
   for (const kv::IndexList::Index& index :
@@ -595,8 +600,8 @@ Status Copier::copy_scripts(Rebuilt& group, const kv::Keyspace& keyspace) {
   const std::string prefix = redis::meta_rows_prefix(keyspace.id.value());
   const std::string settings = prefix + static_cast<char>(redis::MetaRows::kSettings);
   const std::string scripts = prefix + static_cast<char>(redis::MetaRows::kScripts) + 's';
-  // The record of a script begins with 8 bytes that order it for eviction. They are zero if the
-  // script came from SCRIPT LOAD (redis/scripts.cc).
+  // Only scripts from SCRIPT LOAD are copied. The first 8 bytes of a script's record give its
+  // position in the eviction order, and are zero for such a script (redis/scripts.cc).
   const std::string no_age(sizeof(uint64_t), '\0');
   KeyspacePeer target(session_, keyspace.name);
   for (auto at = keys.table().at_or_after(prefix); at.valid() && at.key().starts_with(prefix);
@@ -620,8 +625,8 @@ Status Copier::copy_scripts(Rebuilt& group, const kv::Keyspace& keyspace) {
 
 // ---- the other services -------------------------------------------------------------------------
 
-// Copies the partition of a queue that one group holds. The queue is paused meanwhile, so that
-// messages with the same key are delivered in order.
+// Copies one group's partition of a queue. The target queue stays paused until all messages are
+// copied, so that consumers cannot receive messages with the same key out of order.
 Status Copier::copy_queue(const queue::State& queues, const std::string& name) {
   const queue::Settings settings = query_of(queues, queue::Info{name}, then_).settings;
   // Each partition needs a group of its own, and this cluster may have fewer groups.
@@ -640,8 +645,8 @@ Status Copier::copy_queue(const queue::State& queues, const std::string& name) {
     const queue::Copied page = query_of(queues, copy, then_);
     queue::Restore all = restore_of(page, partitions < settings.partitions ? partitions : 0);
     all.queue = name;
-    // Send the messages first, and then the deduplication ids in batches. `all.through` advances
-    // the queue's message counter, so it must not arrive before the messages.
+    // Send the messages first, and then the deduplication ids in batches. `all.through`, the newest
+    // message id in the backup, advances the queue's id counter and must not precede the messages.
     const std::vector<queue::Restore::Id> ids = std::exchange(all.ids, {});
     Status status = ask(session_, all).status();
     for (size_t at = 0; status.ok() && at < ids.size(); at += limits::kBatchItemsMax) {
@@ -652,7 +657,7 @@ Status Copier::copy_queue(const queue::State& queues, const std::string& name) {
     }
     if (!status.ok()) {
       return status.saying(status.message() + "; the queue " + shown(name) +
-                           " is incomplete and paused. Restore into an empty cluster again");
+                           " is incomplete and paused. Repeat the restore into an empty cluster");
     }
     copy.after = page.messages.empty() ? copy.after : page.messages.back().message.id;
     copy.after_id = page.ids.empty() ? after_id : after_id.assign(page.ids.back().id);
@@ -662,10 +667,12 @@ Status Copier::copy_queue(const queue::State& queues, const std::string& name) {
   return Status::success();
 }
 
-// Converts a page of a queue to a Restore command, and drops expired messages and deduplication
-// ids. `partitions` is the new number of partitions, or zero if it is unchanged. If it has changed,
-// a producer's retry may reach any partition. So each deduplication id is added once per partition,
-// with a message number that selects that partition.
+// Converts a page of a queue to a Restore command. Messages and deduplication ids that have expired
+// are left out.
+//
+// `partitions` is zero unless the queue is restored with fewer partitions; then it is their new
+// number. In that case a producer's retry may reach any partition. So each deduplication id is
+// added once per partition, with a message number that selects that partition.
 queue::Restore Copier::restore_of(const queue::Copied& page, uint64_t partitions) const {
   const auto span = [](Stamp from, Stamp to) {
     return Duration::millis(std::clamp<int64_t>(to.millis() - from.millis(), 0,
@@ -709,7 +716,7 @@ Status Copier::copy_jobs(const stream::State& jobs) {
   for (const stream::JobPage::Summary& each : query_of(jobs, stream::List(), then_).jobs) {
     const stream::JobDetails job = query_of(jobs, stream::Info{each.name, each.pool}, then_);
     const std::string held = "restored from a backup, where it was " + word_for(job.course.state) +
-                             "; 'quorate stream resume' runs it from the beginning";
+                             "; 'quorate stream resume' runs the job from the beginning";
     const auto submitted = ask(session_, stream::Submit{.job = job.name,
                                                         .script = job.script,
                                                         .pool = job.pool,

@@ -101,9 +101,9 @@ Result<Plan> Plan::make(const std::string& path, const RestorePoint& point,
   if (point.revisions.empty()) {
     return make_for_time(*archive, point.at_ms, progress);
   }
-  // The files do not record revisions, so only a replay can find them. Try the base backups from
-  // the newest to the oldest. kAlreadyExists means that a base backup is already past a wanted
-  // revision.
+  // Backup files do not record revisions, so finding a revision requires replaying the log. Try the
+  // base backups from the newest to the oldest. kAlreadyExists means that a base backup is already
+  // past a wanted revision.
   Status status;
   for (auto base = archive->bases.rbegin(); base != archive->bases.rend(); ++base) {
     Result<Plan> plan = of_base(base->second, Depth::kVerify, progress);
@@ -155,7 +155,7 @@ Result<Plan> Plan::of_base(const std::string& path, Depth depth, Progress& progr
   Plan plan;
   const FileHeader& header = plan.header_ = file->header();
   if (header.snapshots.size() < 2 || header.snapshots.size() != header.position.indexes.size()) {
-    return Status(Code::kCorrupted, path + " is part of an archive; specify its directory instead");
+    return Status(Code::kCorrupted, path + " is part of an archive; use the archive's directory");
   }
   plan.files_ = {path};
   plan.end_ = header.position;
@@ -207,8 +207,9 @@ bool Plan::add_block(const Block& block, Place place) {
   return true;
 }
 
-// A damaged log file is an error only if entries are missing as a result. If the archiver was
-// killed, its last file may end in a torn write, but the next file repeats the lost entries.
+// Adds the log files after the base backup `base` to the plan, up to the time `until_ms`. A damaged
+// log file is an error only if entries are missing as a result. If the archiver was killed, its
+// last file may end in a torn write, but the next file repeats the lost entries.
 Status Plan::extend(const Archive& archive, uint64_t base, std::optional<uint64_t> until_ms,
                     Depth depth, Progress& progress) {
   progress.begin("verifying the archive");
@@ -246,7 +247,8 @@ Status Plan::extend(const Archive& archive, uint64_t base, std::optional<uint64_
                 "the archive has a gap: " + why + "; " + limit + ", or after a later base backup");
 }
 
-// Returns kNotFound if entries are missing before a block of this file.
+// Adds the blocks of a log file to the plan, until the plan reaches the time `until_ms`. Returns
+// kNotFound if there is a gap in the log entries.
 Status Plan::add_log_file(const std::string& path, std::optional<uint64_t> until_ms, Depth depth,
                           Progress& progress) {
   Result<BlockReader> file = BlockReader::open(path);

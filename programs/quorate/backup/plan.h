@@ -57,8 +57,8 @@ class Plan {
   [[nodiscard]] static Result<Plan> of_base(const std::string& path, Depth depth,
                                             Progress& progress);
   // Extends the plan with the log files after base backup number `base`, up to the time `until_ms`,
-  // or by default to the end of the archive. Fails if the logs do not reach that far. Even then,
-  // the plan can still restore up to as_of_ms().
+  // or by default to the end of the archive. Returns an error if the logs end too early. The plan
+  // remains usable after that error, and as_of_ms() gives the earlier time that it restores.
   [[nodiscard]] Status extend(const Archive& archive, uint64_t base,
                               std::optional<uint64_t> until_ms, Depth depth, Progress& progress);
 
@@ -68,7 +68,8 @@ class Plan {
   // The number of groups, including the meta group.
   [[nodiscard]] uint32_t groups() const { return static_cast<uint32_t>(groups_.size()); }
   [[nodiscard]] uint64_t as_of_ms() const { return limit_ms_.value_or(end_.at_ms); }
-  // Returns false if --at gives revisions instead of a time, but no revision for this group.
+  // Returns true if the restore point (--at) is defined for this group. A time applies to all
+  // groups, but a list of revisions applies only to the groups that it names.
   [[nodiscard]] bool is_exact(uint32_t group) const {
     return revisions_.empty() || revisions_.contains(group);
   }

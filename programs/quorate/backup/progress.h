@@ -23,7 +23,7 @@ class Progress {
   // Begins a step that handles `total` bytes; zero if that is unknown.
   void begin(std::string step, uint64_t total = 0);
   void add(uint64_t bytes);
-  // Erases the line from a terminal, so that other output can follow.
+  // Erases the progress line from a terminal, so that other output can follow.
   void clear();
 
   // An optional callback that runs on every call of add().

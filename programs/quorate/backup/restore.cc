@@ -67,10 +67,10 @@ class Installer {
     return Status::success();
   }
 
-  // Makes each group switch to the state that was uploaded to it. It first sends an empty chunk to
-  // every group, which fails if clients have written to that group meanwhile; no group has been
-  // changed at that point. The meta group is committed last, because its state makes the keyspaces
-  // visible.
+  // Makes each group switch to the state that was uploaded to it. Before any group switches, this
+  // checks that no client has written to a group during the upload: it sends each group an empty
+  // chunk, which is rejected after such a write. The meta group switches last, because its state
+  // makes the keyspaces visible.
   Status commit() {
     for (const auto& [group, sent] : groups_) {
       RETURN_IF_ERROR(load_piece(group, {}, false));
@@ -158,13 +158,13 @@ uint64_t cancel_jobs(Rebuilt& group) {
   return commands.size();
 }
 
-// Before a group from the backup is uploaded, raises its revision far above that of the group it
-// will replace. Even an empty cluster may have had writes, and may have watchers, subscribers and
-// blocked clients. They rely on the revision never decreasing, and the jump tells them that they
-// have missed changes.
+// Raises the revision of `group`, which comes from the backup, far above the revision of the live
+// group that it will replace. Even an empty cluster may have had writes, and may have watchers,
+// subscribers and blocked clients. These clients must never see the revision decrease. The jump
+// also tells them that they have missed changes.
 Status raise_revision(Session& session, uint32_t number, Rebuilt& group) {
-  // The margin is large, because every PUBLISH during the restore raises the live group's revision
-  // further.
+  // Skip many revisions, so that the live group cannot catch up during the restore. Every PUBLISH
+  // raises its revision.
   constexpr uint64_t kRevisionsSkipped = 100'000'000;
   const Result<client::Answer> answer =
       session.call({.target = "/cluster/restore/revision?group=" + std::to_string(number)});
@@ -203,9 +203,9 @@ void remove_principals(Rebuilt& group) {
 // the local copy.
 void count_keys(Rebuilt& group, Progress& progress, Restored& restored) {
   const auto& keys = group.service<kv::State>(state::ServiceId::kKv);
-  // Use a whole millisecond, for which due_command() returns expiry commands before cleanup
-  // commands. The order matters: the loop stops when a repeated command changes nothing, and a
-  // cleanup could trigger that while expired keys remain.
+  // `now` must be a whole millisecond: due_command() picks work by the microseconds, and then puts
+  // expiry before cleanup. If cleanup came first, it could end the loop while expired keys remain,
+  // because the loop stops as soon as a repeated command changes nothing.
   const Stamp now =
       Stamp::from_millis(std::max(group.stamp.millis() + 1, static_cast<int64_t>(now_millis())));
   for (std::string previous; keys.next_due() <= now;) {
@@ -261,9 +261,9 @@ Status check_groups_empty(Session& session, uint32_t groups, Progress& progress)
   return Status::success();
 }
 
-// Prepares a key-by-key restore. It makes the target's fencing tokens larger than those of the
-// cluster that was backed up. If the whole backup goes into another cluster, it also installs the
-// users.
+// Prepares a key-by-key restore. Makes the target cluster issue larger fencing tokens than the
+// original cluster did. Also restores the user accounts, but only if the whole backup is restored
+// and the target is not the original cluster.
 Status prepare_copy(Session& session, const Plan& plan, const CopyOptions& options,
                     Progress& progress) {
   Installer installer(session, progress);
@@ -280,8 +280,8 @@ Status prepare_copy(Session& session, const Plan& plan, const CopyOptions& optio
 Status not_empty(const std::string& what) {
   return Status(Code::kPreconditionFailed,
                 what +
-                    " is not empty. To recover some keys, select them with --prefix; --force "
-                    "overwrites the values of all keys in the backup");
+                    " is not empty. To recover some keys, select them with --prefix. To restore "
+                    "all keys and overwrite their current values, use --force");
 }
 
 Status check_empty(Session& session, const std::string& keyspace) {
@@ -340,7 +340,8 @@ Status restore_plan(Session& session, const Plan& plan, CopyOptions options, Pro
   if (cluster->position.at_ms + kClocksDifferMillis < plan.as_of_ms()) {
     return Status(Code::kPreconditionFailed,
                   "the clock of the cluster shows " + time_text(cluster->position.at_ms) +
-                      ", which is before the time of the backup, " + time_text(plan.as_of_ms()));
+                      ", which is before the time of the backup, " + time_text(plan.as_of_ms()) +
+                      "; check the system clocks of the nodes");
   }
   options.target_groups = static_cast<uint32_t>(cluster->position.indexes.size() - 1);
   options.is_same_cluster = cluster->cluster == plan.header().cluster;
@@ -402,7 +403,7 @@ std::string summary_of(const Plan& plan, const Restored& restored) {
     text += count == 0 ? "" : ", " + std::to_string(count) + what;
   };
   add(restored.kept, " kept with the current value");
-  add(restored.expired, " expired since (see --shift-ends)");
+  add(restored.expired, " expired since the backup (see --shift-ends)");
   add(restored.queues.size(), restored.queues.size() == 1 ? " queue" : " queues");
   add(restored.jobs, restored.jobs == 1 ? " stream job" : " stream jobs");
   text += ", as of " + time_text(plan.as_of_ms()) + "\n";

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// RestorePoint: the value of "--at", which is either a time or a revision for each group. Times are
-// milliseconds since 1970.
+// RestorePoint: the point to which a backup is restored, as given with "--at". It is either one
+// time for the whole cluster, or one revision per Raft group. Times are milliseconds since 1970.
 #pragma once
 
 #include <cstdint>

@@ -20,8 +20,8 @@
 
 namespace quorate::runner {
 
-// A placeholder for the path of a temporary report file. If Command::reports has this value, the
-// real path is substituted in each argument that ends with it, as in "--outputFile={report}".
+// A placeholder for the path of a temporary report file, as in "--outputFile={report}". It is
+// replaced only at the end of an argument, and only if Command::reports is set to kReportFile.
 inline constexpr std::string_view kReportFile = "{report}";
 
 struct SuiteRequest {

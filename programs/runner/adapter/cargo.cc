@@ -44,8 +44,9 @@ std::string find_selection(const std::vector<std::string>& flags) {
 // selects a target, such as "--lib" or "--test=foo", and the value lists the source files or doc
 // tests of that target.
 //
-// Returns an empty map if running the targets one by one might differ from plain `cargo test`. That
-// can happen because --lib and --doc ignore the settings `test = false` and `doctest = false`.
+// Returns an empty map if these flags might select other tests than plain `cargo test` does. For
+// example, --lib and --doc run even the tests that Cargo.toml disables with `test = false` or
+// `doctest = false`.
 std::map<std::string, std::set<std::string>> find_targets(const std::string& messages,
                                                           const std::string& folder) {
   std::map<std::string, std::set<std::string>> targets;
@@ -184,7 +185,8 @@ class CargoReader final : public Reader {
     Output output;
   };
 
-  // If `line` announces the next test program, returns its group name, and otherwise "".
+  // If `line` announces the next test program, returns the prefix for the names of its tests: the
+  // program's main source file, or "Doc-tests CRATE". Returns "" for any other line.
   [[nodiscard]] std::string group_after(const std::string& line) const {
     const std::string_view text = trimmed(line);
     if (line.starts_with("   " + std::string(kDocTests))) {

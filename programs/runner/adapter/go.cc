@@ -20,8 +20,8 @@ constexpr std::string_view kGoSettings[] = {
     "tags", "mod",  "vet",   "gcflags", "covermode", "ldflags", "buildvcs"};
 // These flags change which files belong to a package, so they are passed to `go list` too.
 constexpr std::string_view kGoBuildFlags[] = {"race", "msan", "asan", "tags", "mod"};
-// These flags prevent splitting by package. They are listed so that the parser knows that they take
-// no value, and does not mistake the next argument for one.
+// With any of these flags, all packages must run in one `go test` command. The flags take no value.
+// They are listed so that the parser does not consume the next argument as their value.
 constexpr std::string_view kGoOtherSwitches[] = {"a",          "c",          "n",        "x",
                                                  "work",       "json",       "benchmem", "buildvcs",
                                                  "modcacherw", "linkshared", "artifacts"};

@@ -116,7 +116,7 @@ Division divide_jest(Command command, const SuiteRequest& request) {
   }
   if (std::atoi(text_of(shown, "version").c_str()) < kVersionWithShards ||
       text_of(global, "testSequencer").find("@jest/test-sequencer") == std::string::npos) {
-    return {files, "its version or its test sequencer may not support shards"};
+    return {files, "this Jest version or its test sequencer may not support shards"};
   }
   return {files, files.empty() ? kOfListing : ""};
 }
@@ -131,10 +131,9 @@ Division divide_vitest(Command command, const SuiteRequest& request) {
                                                             : kOfListing};
 }
 
-// Returns the Jest or Vitest commands to run. The tests are split with --shard if `divide` says
-// that this is safe. `own` is the program name followed by our flags. The user's arguments come
-// last, because a flag that takes a list of values would consume any arguments that we put after
-// it.
+// Returns the Jest or Vitest commands to run: one per shard if `divide` finds no obstacle to
+// sharding. Each command starts with `own`, the program name and our flags. The user's arguments
+// come last, because they may end in a list-valued flag that would swallow any arguments of ours.
 Result<Found> plan_shards(const Adapter& adapter, const SuiteRequest& request,
                           std::vector<std::string> own,
                           Division (*divide)(Command, const SuiteRequest&)) {
@@ -227,16 +226,16 @@ class JestReader final : public Reader {
   Status take_report(const std::string& text) override {
     const boost::json::object report = object_from(text);
     if (!report.contains("testResults")) {
-      return Status(Code::kInvalidArgument, "it is not a JSON object with testResults");
+      return Status(Code::kInvalidArgument, "the report is not a JSON object with testResults");
     }
     for (const boost::json::value& file : array_of(report, "testResults")) {
       if (file.is_object()) {
         take_file(file.get_object());
       }
     }
-    // Report errors that belong to no file, such as a missed coverage threshold, so that failed
-    // tests do not mask them. If no test failed, this is unnecessary: the command itself is then
-    // reported as failed, and its output shows the errors.
+    // Some errors belong to no file, such as a missed coverage threshold. If a test has failed,
+    // they would go unnoticed, so report them as a separate failure. If no test has failed, the
+    // whole command is reported as failed, and its output already shows them.
     if (has_failure_ && errors_.contains("")) {
       Report outside = explained(options_.folder, errors_[""]);
       outside.outcome = Outcome::kFailed;
@@ -270,7 +269,7 @@ class JestReader final : public Reader {
                        message.find("Test suite failed to run") != std::string::npos)) {
       Report report = explained(path, has_errors ? errors_[path] : std::vector{message});
       report.outcome = Outcome::kFailed;
-      report.message = "the file has failed outside of its tests";
+      report.message = "the test file failed in code outside of its tests";
       options_.on_result(group, std::move(report));
     }
   }

@@ -63,7 +63,7 @@ class JunitReader final : public Reader {
       read_xml(stream, written, boost::property_tree::xml_parser::no_comments);
     } catch (const boost::property_tree::xml_parser_error& error) {
       return Status(Code::kInvalidArgument,
-                    "line " + std::to_string(error.line()) + " is not XML: " + error.message());
+                    "line " + std::to_string(error.line()) + " is invalid XML: " + error.message());
     }
     Element document;
     add_known(written, document);

@@ -140,8 +140,8 @@ class TapReader final : public Reader {
     error_ = "a block of YAML does not end with '...'";
   }
 
-  // Called when the result line of the test `parent`, at nesting level `depth`, has been read.
-  // Marks that test as failed if the number of its subtests differs from their plan line ("1..N").
+  // Called after reading the result line of the test `parent`, at nesting level `depth`. Marks
+  // `parent` as failed if it does not have as many subtests as the nested plan line ("1..N") says.
   void end_subtests(Report& parent, size_t depth) {
     for (auto at = levels_.upper_bound(depth); at != levels_.end(); at = levels_.erase(at)) {
       const std::string miss = at->second.miss();

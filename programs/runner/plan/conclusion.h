@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Conclusion: decides whether a test run has passed. Both local runs and cluster runs exit with
-// code 0 only if this code says so.
+// Conclusion: decides whether a test run has passed. A run, whether local or on a cluster, exits
+// with status 0 only if conclude() finds that it has passed.
 //
 // If a check on the whole run fails, such as a coverage threshold, it is recorded in the Ledger as
 // if it were a failed test. It therefore fails the run and appears in all reports.
@@ -27,13 +27,13 @@ enum class Conclusion : uint8_t {
 
 // A pytest failure that belongs to no particular test is reported under this name.
 inline constexpr std::string_view kPytestSession = "pytest session";
-// If a pytest process is lost, its session teardown might have failed unnoticed. Its tests are
-// therefore run again, at most this many times.
+// If the runner loses a pytest process, it cannot know whether the session teardown would have
+// passed. It therefore runs the tests of that process again, at most this many times.
 inline constexpr int kRepetitionsMax = 10;
 [[nodiscard]] std::string repetition_in_words(size_t tests);
 // Returns the failure to record when kRepetitionsMax is exhausted.
 [[nodiscard]] Report loss_of_session(size_t tests);
-// Returns a failure if a pytest process exited abnormally while it was not running a file.
+// Returns a failure if a pytest process exited abnormally while it was not running a test file.
 [[nodiscard]] std::optional<Report> failure_of_session(const Event& ended);
 
 }  // namespace quorate::runner

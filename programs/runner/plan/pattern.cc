@@ -133,8 +133,8 @@ class PatternParser {
     return single(instruction);
   }
 
-  // Parses a character class after its "[". A ']' in the first position and any backslash are taken
-  // literally.
+  // Parses a character class whose "[" has already been read. In a class, a backslash is an
+  // ordinary character, and so is a "]" that comes first.
   void read_set(std::bitset<256>& bytes) {
     const bool is_negated = at_ < text_.size() && text_[at_] == '^';
     at_ += is_negated ? 1 : 0;

@@ -1,11 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
-// Process and Event: what the Machine runs, and what it reports back.
+// Process describes a test process that the class Machine should run. Event is what Machine reports
+// about that process.
 //
 // A Process is self-contained: running it needs no other knowledge of the tests. Events identify a
 // process by its ID, and a test by its name within that process.
 //
-// A Process is normally one OS process. The exception is pytest, which is slow to start. Its OS
-// processes are reused, and a Process then stands for one test file that is passed to one of them.
+// A Process is normally one OS process. The exception is pytest, which is slow to start. A running
+// pytest is therefore reused for several test files, and each file counts as one Process.
 #pragma once
 
 #include <cstdint>

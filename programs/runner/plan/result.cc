@@ -270,7 +270,7 @@ std::string timeline_of(const std::string& worker, const RunFacts& facts,
     rows = std::max(rows, box.row + 1);
     const int64_t x = std::max<int64_t>(0, (attempt.started - facts.began).micros()) * kWidth;
     const int64_t width = attempt.report.duration.micros() * kWidth;
-    // Widths have one decimal, so that short tests are distinguishable.
+    // Compute the width in tenths of an SVG unit, so that short tests still differ in width.
     const int64_t tenths = std::max<int64_t>(2, width * 10 / whole);
     text += "<rect class=\"" + std::string(class_of(attempt, *box.record)) + "\" x=\"" +
             std::to_string(x / whole) + "." + std::to_string(x * 10 / whole % 10) + "\" y=\"" +

@@ -20,16 +20,17 @@ struct RunFacts {
   Duration duration;
 };
 
-// Returns one JSON object per test and line, which DuckDB, jq and pandas can read directly.
+// Returns one line of JSON for each test. DuckDB, jq and pandas can read this format directly.
 [[nodiscard]] std::string json_lines(const RunFacts& facts, const std::vector<Record>& records);
 // Returns a quoted JSON string. If `text` is not valid UTF-8, its non-ASCII bytes become '?'.
 [[nodiscard]] std::string json_string(std::string_view text);
 
-// The result validates against the schemas of Jenkins and Surefire, which are stricter than what
-// most tools write: the root is a single <testsuite>, and the order of elements is fixed.
+// Returns a JUnit XML report. It conforms to the strict schemas of Jenkins and Surefire: the root
+// is a single <testsuite>, and the order of elements is fixed.
 [[nodiscard]] std::string junit_xml(const RunFacts& facts, const std::vector<Record>& records);
 
-// Returns a self-contained page with the counts, the failures and a timeline per slot.
+// Returns a self-contained HTML page with the test counts, the failures, and a timeline for each
+// parallel execution slot.
 [[nodiscard]] std::string html_page(const RunFacts& facts, const std::vector<Record>& records);
 
 // Escapes text for XML and HTML: removes control characters and replaces & < > " with entities.

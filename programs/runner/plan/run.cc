@@ -88,7 +88,7 @@ void Run::add_planned(TestState entry) {
 Status Run::begin() {
   if (const auto stuck = schedule_.find_cycle()) {
     return Status(Code::kInvalidArgument,
-                  "the tests have a dependency cycle; one of them is " + tests_[*stuck].test.name);
+                  "the tests have a dependency cycle, which blocks " + tests_[*stuck].test.name);
   }
   for (const TestState& entry : tests_) {
     for (const auto* others : {&entry.test.after, &entry.test.needs}) {
@@ -223,8 +223,8 @@ void Run::stop_after_failures() {
       is_stopped_ || (options_.failures_max > 0 && ledger_.failures() >= options_.failures_max);
 }
 
-// Makes sure that each test in `names` has a ledger record and belongs to this process. The tests
-// of a pytest file become known only when it is imported. If the file runs again after a crash, its
+// Registers the tests `names`, which the pytest process `state` has found by importing a file. Each
+// new test gets a record for its results in ledger_. If the file runs again after a crash, its
 // tests keep their existing records.
 void Run::find_tests(ProcessState& state, const std::vector<std::string>& names) {
   for (const std::string& name : names) {
@@ -240,8 +240,9 @@ void Run::find_tests(ProcessState& state, const std::vector<std::string>& names)
   }
 }
 
-// Handles the result of one test. A pytest result is final immediately. The result of a command or
-// a GoogleTest case is held until its process exits, because the exit code may contradict it.
+// Handles the result of one test. A pytest result is final immediately. If the test is a whole
+// program or a GoogleTest case, the result is held until the process exits, because the exit code
+// may contradict it.
 void Run::report(ProcessState& state, const Event& event) {
   if (state.process.kind == Kind::kSuite) {
     report_in_suite(state, event.name, event);
@@ -331,8 +332,8 @@ void Run::lose_program_tests(const ProcessState& state, const Event& event) {
 // Returns true if the test should run again because the crash may not be its fault. The cases are:
 // - The test got SIGKILL for the first time. The signal may have come from the OOM killer.
 // - The test shared its process with others, and had not started yet.
-// - The test shared its process with others, although CTest would have run it alone. This does not
-//   apply to a timeout.
+// - The test comes from CTest, which gives each test its own process, but here it shared a process.
+//   Another test may have caused the crash. A timeout does not count as a crash in this case.
 bool Run::deserves_another_run(const ProcessState& state, TestId id, const Event& event) {
   TestState& entry = tests_[id];
   if (event.ending.signal == kKillSignal && !event.ending.timed_out && !entry.was_killed) {
@@ -348,8 +349,8 @@ void Run::end_file(ProcessState& state, const Event& event) {
   const TestId test = state.process.tests.front();
   if (event.type == Event::Type::kEnded) {
     lose_file_tests(state, event);
-    // Fail the tests that have no result, unless the run was stopped and pytest skipped them.
   } else if (!is_stopped_) {
+    // The run was not stopped, so every test of the file should have a result. Fail those without.
     for (const RecordId record_id : state.records) {
       if (!state.reports.contains(record_id)) {
         close_in_file(state, record_id,
@@ -449,9 +450,9 @@ void Run::close_in_suite(ProcessState& state) {
   }
 }
 
-// Handles the exit of a command that runs many tests (a suite). If the command did not pass, its
-// own outcome (event.report) is recorded as an extra result under the suite's name. That extra
-// result is omitted if the command simply failed and one of its tests has failed too.
+// Handles the exit of a command that runs many tests (a suite). An unsuccessful exit, such as a
+// crash or a timeout, is recorded as an extra result under the suite's name. The exception is an
+// ordinary failure (Outcome::kFailed) that a failed test already explains.
 void Run::end_suite(ProcessState& state, const Event& event) {
   const TestId test = state.process.tests.front();
   TestState& entry = tests_[test];
@@ -472,10 +473,9 @@ void Run::end_suite(ProcessState& state, const Event& event) {
     return;
   }
   close_in_suite(state);
-  // Some entries failed in an earlier attempt, but the last retry did not mention them. If such an
-  // entry is a single test, it stays failed. If it is a whole package, file or suite, it now
-  // passes, provided that the retry had no failures: those entries are reported only when they
-  // fail.
+  // Finish the records that failed in an earlier attempt and got no result in the last retry. A
+  // single test stays failed. A package, file or suite is reported only when it fails, so it counts
+  // as passed if the last retry had no failures.
   for (const auto& [name, record_id] : std::exchange(entry.failed_before, {})) {
     const bool is_group = name == state.process.file || name.find("::") == std::string::npos;
     const bool has_passed = is_group && !state.has_failure && !is_interrupted_;
@@ -503,9 +503,9 @@ void Run::close_test(const ProcessState& state, TestId id, Report report, Instan
 
 void Run::close_in_file(const ProcessState& state, RecordId record_id, Report report, Instant now) {
   const bool failed = is_failure(report.outcome);
-  // The test may have a final result already, because it is being repeated or because several
-  // processes report the same error of a file. The new result then counts only if it turns a pass
-  // into a failure.
+  // The test may have a final result already: it is being repeated, or several pytest processes
+  // have hit the same error in one file. The new result then counts only if the earlier result was
+  // not a failure and the new one is.
   const Record& record = ledger_.records()[record_id];
   const bool was_done = record.is_done;
   ran_in_[record.name] = state.process.tests.front();
@@ -539,7 +539,7 @@ void Run::finish(TestId id, bool succeeded) {
     }
   }
   while (const auto blocked = schedule_.take_blocked()) {
-    refuse(*blocked, failure("a test that sets up its fixture has failed"));
+    refuse(*blocked, failure("this test needs a fixture whose setup test has failed"));
   }
 }
 

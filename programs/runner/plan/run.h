@@ -11,8 +11,8 @@
 //   3. CTest runs each test in its own process. If a CTest test fails in a shared process, the
 //      failure is discarded and the test runs again alone, as CTest would run it.
 //   4. A retry runs alone. If its process does not find the test, the earlier failure stands.
-//   5. A suite is retried as a whole, and its last run counts. A retry therefore cannot hide a
-//      failed check of the tool, such as a coverage threshold.
+//   5. A suite (a command such as `go test`) is retried as a whole, and its last run counts. A
+//      retry therefore cannot hide a failed suite-wide check, such as a coverage threshold.
 #pragma once
 
 #include <cstdint>
@@ -52,9 +52,8 @@ class Run final : public Progress {
  public:
   Run(RunOptions options, Resources resources);
 
-  // These two functions build the plan. add_program() registers the GoogleTest program for all
-  // tests whose Test::family equals `family`. add_test() numbers the tests in the order of the
-  // calls.
+  // add_program() registers the GoogleTest executable that runs the tests whose Test::family equals
+  // `family`. add_test() adds a test to the plan. Tests are numbered in the order of the calls.
   void add_program(const std::string& family, Command program);
   void add_test(Test test);
   // Adds a pytest file. Files may also be added after the run has started.
@@ -129,8 +128,8 @@ class Run final : public Progress {
   // A running process and what it has reported so far.
   struct ProcessState {
     Process process;
-    // The ledger records of the process's tests, in execution order. Except for a pytest file,
-    // records[i] belongs to process.tests[i].
+    // The ledger records of the process's tests, in execution order. Normally records[i] belongs to
+    // process.tests[i]. A pytest file, however, is one element of process.tests with many records.
     std::vector<RecordId> records;
     std::map<std::string, RecordId, std::less<>> by_name;
     std::map<RecordId, Report> reports;

@@ -16,7 +16,8 @@ constexpr Duration kProcessTimeMax = Duration::seconds(1);
 // Batches get shorter towards the end of a run, but their target duration never drops below this
 // value. Otherwise most of the time would be spent on starting processes.
 constexpr Duration kProcessLeast = Duration::millis(20);
-// The remaining work is split into about this many processes per slot.
+// The remaining tests are split into about this many batches per CPU slot. Each batch runs in one
+// process.
 constexpr uint32_t kShares = 4;
 // Maximum number of tests with an unknown duration in one process, since they may be slow.
 constexpr size_t kUnknownMax = 64;
@@ -54,7 +55,8 @@ void Schedule::link(TestId id, const std::vector<TestId>& others, bool needs_suc
   }
 }
 
-// A topological sort. Any test that it does not reach is in a cycle or depends on one.
+// Detects a dependency cycle with a topological sort. A test that the sort does not reach is part
+// of a cycle or depends on a cycle.
 std::optional<TestId> Schedule::find_cycle() const {
   std::vector<uint32_t> open(entries_.size());
   std::vector<TestId> free;
@@ -317,7 +319,7 @@ std::vector<bool> shard_of(const std::vector<Test>& tests, uint32_t index, uint3
   for (const TestId first : firsts) {
     ++sizes[first];
   }
-  // Each group goes to the shard with the fewest tests so far.
+  // Tests that are linked by dependencies go together to the shard with the fewest tests so far.
   std::vector<size_t> loads(count);
   std::vector<size_t> parts(tests.size());
   std::vector<bool> chosen(tests.size());

@@ -28,8 +28,8 @@ enum class Families : uint8_t {
   // The tests of one GoogleTest program (a "family") are split over several short-lived processes,
   // so that they can run in parallel.
   kDivided,
-  // A family's tests all run in one process. Workers use this, because the cluster has already
-  // split the tests into batches.
+  // The tests of one GoogleTest program all run in one process. Workers use this mode, because the
+  // cluster has already split the tests into batches.
   kWhole,
 };
 
@@ -68,8 +68,8 @@ class Schedule {
  private:
   enum class State : uint8_t { kWaiting, kReady, kRunning, kEnded };
   struct Entry {
-    // The next six fields are copied from the Test. repeat() clears `family` if the test must run
-    // alone.
+    // The next six fields are copied from the Test. Tests with the same `family` may share a
+    // process, so repeat() clears that field if the test must run alone.
     Duration expected;
     uint32_t slots = 1;
     bool is_serial = false;
@@ -125,8 +125,8 @@ class Schedule {
 [[nodiscard]] std::vector<Test> select(std::vector<Test> tests, std::vector<bool> wanted);
 
 // Partitions the tests into groups that must stay together. Returns, for each test, the ID of the
-// first test in its group. A test is grouped with the tests in its Test::needs, and with those in a
-// second list that `joins` selects, for example &Test::after.
+// first test in its group. A test is grouped with all tests in two of its dependency lists:
+// Test::needs, and the member that `joins` points to (for example &Test::after).
 [[nodiscard]] std::vector<TestId> firsts_of_groups(const std::vector<Test>& tests,
                                                    std::vector<TestId> Test::*joins);
 

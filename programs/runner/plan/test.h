@@ -40,8 +40,8 @@ struct Rules {
   std::vector<std::string> pass;  // regular expressions over the output, in CMake's dialect
   std::vector<std::string> fail;
   std::vector<std::string> skip;
-  // CTest's TIMEOUT_AFTER_MATCH: when the output matches one of these expressions, the test gets
-  // `limit_after_start` from then on as its time limit.
+  // CTest's TIMEOUT_AFTER_MATCH: when the output matches one of these regular expressions, the
+  // test's timeout restarts with the duration `limit_after_start`.
   std::vector<std::string> limit_starts;
   Duration limit_after_start;
 
@@ -80,8 +80,8 @@ struct Test {
   // a process. Empty if the test always runs in a process of its own.
   std::string family;
   std::string case_name;  // its name in that program, such as "Suite.name"
-  // If not empty, the reason why the test cannot run, such as "not built". It is then reported as
-  // failed, or as skipped if `is_disabled` is set.
+  // If not empty, the reason why the test cannot run, such as "not built". The test is then
+  // reported as failed, or as skipped if `is_disabled` is set.
   std::string refusal;
   bool is_disabled = false;
 

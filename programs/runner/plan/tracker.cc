@@ -171,10 +171,10 @@ void Tracker::end_repetition(const TaskUpdate& update) {
                 {std::move(report), 0, Instant(), update.worker, update.attempt}, false);
 }
 
-// Returns the ledger entry for each of the `records` that a worker has reported. A parametrized
-// pytest test can have different names on the client and the worker, as in "test_a[12:00:01]" and
-// "test_a[12:00:05]". An unknown name is therefore matched to the next test that has the same
-// function name and no result yet.
+// Returns the id of the client's test for each result (`records`) that a worker has reported. A
+// parametrized pytest test can have different names on the client and the worker, as in
+// "test_a[12:00:01]" and "test_a[12:00:05]". An unknown name is therefore matched to the next test
+// that has the same function name and no result yet.
 std::vector<RecordId> Tracker::match(const Task& task, const std::vector<Record>& records) {
   const auto function_of = [](const std::string& name) { return name.substr(0, name.find('[')); };
   std::set<std::string_view> reported;
@@ -200,8 +200,8 @@ std::vector<RecordId> Tracker::match(const Task& task, const std::vector<Record>
   return tests;
 }
 
-// Enters the individual results of a task with several tests into the ledger. Their start times are
-// relative to the start of the task, and are converted to the client's clock here.
+// Records the result of each test of a task that ran several tests. The worker reports start times
+// relative to the start of the task; this function converts them to the client's clock.
 void Tracker::close_records(const Task& task, const TaskUpdate& update, const Batch& batch) {
   const std::vector<RecordId> tests = match(task, update.records);
   for (size_t number = 0; number < tests.size(); ++number) {

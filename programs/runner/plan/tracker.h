@@ -128,9 +128,9 @@ class Tracker final : public Progress {
   std::map<std::string, Batch> batches_;   // by batch_of(); only batches with running tasks
   std::map<std::string, RecordId> names_;  // records by test name
   std::vector<WorkerState> workers_;       // sorted by name
-  // The number of unfinished tasks that the cluster has taken from each worker since the last
-  // take_workers(). We may see these reassignments before we learn that the worker is lost, and the
-  // message about the lost worker needs the number of affected tests.
+  // For each worker, the number of unfinished tasks that the cluster has reassigned since the last
+  // take_workers(). The message about a lost worker must count these tasks too, because the
+  // reassignments may be reported before the loss of the worker.
   std::map<std::string, size_t> left_;
   size_t files_ = 0;
   size_t files_done_ = 0;

@@ -127,7 +127,7 @@ void judge(const Rules& rules, const Ending& ending, Report& report) {
 Report report_of_crash(Report said, const Ending& ending, Duration duration) {
   if (ending.timed_out) {
     said.outcome = Outcome::kTimedOut;
-    // If the report is a failure already, keep it: it says why the process could not be started.
+    // Without a timeout, keep a failure already in `said`: it says why the process did not start.
   } else if (!is_failure(said.outcome)) {
     said.outcome = Outcome::kCrashed;
   }
@@ -177,8 +177,8 @@ size_t end_of_place(std::string_view line) {
     if (at == std::string_view::npos) {
       continue;
     }
-    // Search backwards from the keyword for the line number (":12:"). It need not be adjacent,
-    // because a function name may come between the line number and the keyword.
+    // Search backwards from the failure keyword (`mark`) for the line number (":12:"). A function
+    // name may come between the line number and the keyword.
     for (size_t colon = line.rfind(':', at); colon != std::string_view::npos && colon > 1;
          colon = line.rfind(':', colon - 1)) {
       size_t digits = colon;

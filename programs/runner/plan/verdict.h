@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// Verdict: decides whether a test process has passed and builds its environment, both by CTest's
-// rules. It also finds the reason for a failure in a test's output.
+// Functions that decide whether a test process has passed, build its environment variables, and
+// find the reason for a failure in its output. The verdict and the environment follow CTest's
+// rules.
 #pragma once
 
 #include <cstdint>
@@ -29,7 +30,8 @@ struct Ending {
 void judge(const Rules& rules, const Ending& ending, Report& report);
 
 // Returns the failure report for a test whose process exited before the test had a result. `said`
-// is the report of the exit event, which may say why the process could not start.
+// is the report that came with the process's exit. If it already has a message, such as why the
+// process could not start, that message is kept.
 [[nodiscard]] Report report_of_crash(Report said, const Ending& ending, Duration duration);
 
 // The prefix of the error message for a program that cannot be executed. Clients check for this

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Administrator: a simulated client that changes queue settings while faults are injected. It runs
-// in every plan.
+// in every simulation scenario (plan).
 //
 // In each round it creates a queue, gives it a partition in every group, fills it, purges it and
 // drops it. Each request goes to a random node, and is repeated until it succeeds. A node routes
@@ -25,8 +25,8 @@
 
 namespace quorate::sim {
 
-// The administrator's access to the queue API of one node. It needs no polling, because the
-// administrator sends no blocking requests.
+// The administrator's access to the queue API of one node. The administrator sends no blocking
+// requests, so this frontend has no waiting requests to poll.
 class AdministratorFrontend final : public Frontend {
  public:
   explicit AdministratorFrontend(node::Node& node) : queues(node) {}

@@ -18,10 +18,10 @@ constexpr int64_t kSetMembers = 140;  // too many for the compact encoding of sm
 constexpr int64_t kPipelineCommandsMax = 48;
 constexpr Duration kAuditEvery = Duration::seconds(1);
 
-// A script that increments the field n, and exposes two kinds of bugs. The field is -1 while the
-// script runs, so a read of a half-done script is detected. The script also pops a random member of
-// a set, and the next run returns -2 if that member is still there, which happens if a replica
-// popped a different member.
+// A script that increments the field n, and exposes two kinds of bugs. To expose reads of partial
+// results, it sets n to -1 while it runs. To expose diverging replicas, it pops a random member of
+// a set. If a replica popped a different member, a later run on that replica finds the original
+// member still in the set, and returns -2.
 constexpr char kAddingScript[] = R"(
   local sum = (redis.call('HGET', KEYS[1], 'n') or 0) + 1
   redis.call('HSET', KEYS[1], 'n', -1)

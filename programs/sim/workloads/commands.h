@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 // Commands: Redis clients that send long commands, scripts, transactions and pipelines.
 //
-// Each key represents one number. The number is deliberately encoded so that accessing it takes
-// many elements or a script. The commands then run long enough to yield to the event loop. The
-// table shows the key's type, where the number is stored, and the commands used:
+// The checker models each key as one number. The number is stored in a deliberately expensive way,
+// so that commands run long enough to yield to the event loop. The table shows the key's type, how
+// the number is stored, and the commands used:
 //
 //   list    its length in hundreds          RPUSH, DEL, LLEN
 //   hash    a field                         HINCRBY, HGET, scripts that add and that only read

@@ -176,8 +176,8 @@ void Documents::declare(Client& client, LockFrontend& via) {
   }
 }
 
-// Counts how often an index is seen while it is still being built. That shows that the plan really
-// tests building an index during concurrent writes.
+// Counts how often an index is seen while it is still being built. The count shows whether the
+// simulation really covers building an index during concurrent writes.
 void Documents::check_building() {
   LockFrontend* const via = any_lock_frontend();
   if (via == nullptr) {
@@ -314,7 +314,7 @@ void Documents::on_changes(const state::ReadMode& mode, const Status& status,
   if (status.code() == Code::kInvalidArgument &&
       mode.consistency != state::Consistency::kEventual) {
     complain("revision " + std::to_string(watched_.value()) +
-             " was observed earlier, but is now unknown");
+             " was observed earlier, but the server now rejects a watch from that revision");
   }
   if (!status.ok()) {
     return;

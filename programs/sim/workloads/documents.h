@@ -53,7 +53,7 @@ class Documents final : public Workload {
     int answers_left = 2;
     Revision found_at;
     Revision scanned_at;
-    // For each hit of the index: the encoded field value, then the key.
+    // One string per document that the index returned: its encoded field value followed by its key.
     std::vector<std::string> found;
     std::vector<Document> scanned;
   };
@@ -78,7 +78,7 @@ class Documents final : public Workload {
   [[nodiscard]] LockFrontend* any_lock_frontend();
 
   std::vector<Client> clients_;
-  // The acknowledged writes. A document without a value was deleted.
+  // The acknowledged writes, by revision. A deletion is stored as a Document without a value.
   std::map<Revision, Document> written_;
   std::map<Revision, Document> seen_;  // the changes that the watcher has received
   Revision newest_;                    // the newest acknowledged revision

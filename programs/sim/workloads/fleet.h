@@ -12,7 +12,7 @@
 //   order        a task starts only after its dependencies have ended
 //   capacity     no worker has tasks beyond its capacity; no two tasks or processes hold the same
 //                lock, even if one of them is being stopped
-//   events       a client that watches a run sees each task end exactly once, on whichever nodes
+//   events       a run's watcher sees each task end exactly once, even if it switches nodes
 //   leases       a worker whose heartbeat arrived is not declared dead before its lease expires
 //
 // Responses arrive in any order, so the checks order them by the log index at which they were
@@ -41,7 +41,8 @@ class Fleet final : public Workload {
   explicit Fleet(Cluster& cluster);
 
   void start() override;
-  // Stops submitting runs and killing workers. Existing runs continue until idle().
+  // Stops submitting runs and killing workers. Existing runs continue, and idle() tells when they
+  // have finished.
   void stop() override;
   [[nodiscard]] bool idle() override { return workers_.empty() || unfinished().empty(); }
   [[nodiscard]] std::string unfinished() override;

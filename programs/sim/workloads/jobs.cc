@@ -296,7 +296,8 @@ void Jobs::work(Worker& worker, Token token) {
   }
 }
 
-// Sends the checkpoint repeatedly, until it is acknowledged or the worker has lost the job.
+// Reports checkpoint `number` to the cluster as complete. Retries until the cluster acknowledges it
+// or the worker has lost the job.
 void Jobs::complete(Worker& worker, Token token, uint64_t number) {
   const auto attempt = worker.attempts.find(token);
   if (attempt == worker.attempts.end() || attempt->second.complete >= number) {

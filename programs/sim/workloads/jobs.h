@@ -8,7 +8,7 @@
 // wrote it. The checks are:
 //
 //   one attempt  once a job is reassigned, all requests of its previous worker are rejected
-//   no way back  every attempt begins with the newest complete checkpoint; their numbers only grow
+//   no way back  attempts begin at the newest complete checkpoint; checkpoint numbers only grow
 //   one state    a checkpoint is completed once, however often a worker reports it
 //   the end      a job that has finished or failed permanently is not assigned again
 //   leases       a worker whose heartbeat arrived is not declared dead before its lease expires
@@ -38,7 +38,7 @@ class Jobs final : public Workload {
   explicit Jobs(Cluster& cluster);
 
   void start() override;
-  // Stops submitting jobs and killing workers. Existing jobs continue until idle().
+  // After this call, no job is submitted and no worker is killed. Existing jobs keep running.
   void stop() override;
   [[nodiscard]] bool idle() override { return workers_.empty() || unfinished().empty(); }
   [[nodiscard]] std::string unfinished() override;
@@ -51,8 +51,8 @@ class Jobs final : public Workload {
     uint64_t checkpoint = 0;
     bool is_end = false;
   };
-  // One submitted job. Its number is submitted in place of a real script, so that a worker can
-  // distinguish jobs with the same name.
+  // One submitted job. The job's script is just the job's number, so that a worker can distinguish
+  // jobs with the same name.
   struct Job {
     std::string name = {};
     std::string_view pool = {};

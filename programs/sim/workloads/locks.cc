@@ -42,7 +42,7 @@ void Fenced::on_refused(const LockKey& lock, Token token) {
   world_.count("lock_fenced_off");
   if (token >= resources_[lock].sent && complaint_.empty()) {
     complaint_ = "the token " + std::to_string(token.value()) + " of " + lock.second +
-                 " was rejected although it is the newest";
+                 " was rejected although no newer token was used for that lock";
   }
 }
 
@@ -100,11 +100,12 @@ bool Given::may_have_entered(const Acquire& asked, Token token) const {
   return is_of_one;
 }
 
-// Returns true if the grant `own` may still be in effect, judging by the later grants of the same
-// lock. Two kinds of later grants prove that it has ended: a conflicting grant to another owner,
-// and an upgrade from shared to exclusive by the same owner, which replaces the token. Any other
-// later grant to the same owner proves nothing, because the owner also gets a new token when it
-// re-acquires this lock together with another lock.
+// Returns false if the grant `own` is known to have ended. A later grant of the same lock proves
+// this in two cases:
+// - The later grant went to another owner, and conflicts with `own`.
+// - The same owner upgraded from shared to exclusive, which replaces the token.
+// Other grants to the same owner prove nothing: an owner that still holds the lock gets a new token
+// when it re-acquires the lock together with another lock.
 bool Given::has_still(const Tokens& tokens, Tokens::const_iterator own) {
   const Told& mine = own->second;
   return !mine.is_over && std::none_of(std::next(own), tokens.end(), [&](const auto& entry) {
@@ -118,8 +119,8 @@ namespace {
 
 namespace lock = service::lock;
 
-// A client considers a request lost if the response is overdue by this much, not counting the time
-// for which the request may wait for a lock.
+// A client considers a request lost if no response arrives within this timeout plus the time that
+// the request may wait for a lock.
 constexpr Duration kLockTimeout = Duration::seconds(2);
 constexpr std::string_view kSemaphore = "permits";
 constexpr uint64_t kPermits = 3;
@@ -227,9 +228,9 @@ void Locks::on_beat(Client& client, uint32_t domain, Instant sent, const Status&
   }
 }
 
-// Called when a heartbeat has failed with lease_lost. Reports that the lease expired too early if
-// the client held a lock when it sent the heartbeat, and the lease is still valid by the client's
-// own clock.
+// Checks that the server did not expire a lease too early. Called when a heartbeat has failed with
+// lease_lost. That response is wrong if the client held a lock when it sent the heartbeat, and the
+// lease is still valid by the client's own clock.
 void Locks::check_lease(const Client& client, uint32_t domain, Instant sent) {
   for (const Held& held : client.held) {
     if (held.key.first == domain && held.since <= sent && believes(client, held)) {
@@ -299,8 +300,8 @@ void Locks::write(Client& client) {
   }
 }
 
-// Releases one lock, and requests another as soon as the release is acknowledged. This provokes a
-// race: a waiter gets the first lock just as this client begins to wait. The release must come
+// Releases a lock A, and requests a lock B as soon as the release is acknowledged. This provokes a
+// race: another client is granted A just as this client begins to wait for B. The release must come
 // first, because the checks assume that a waiting owner releases nothing.
 void Locks::part_with_one(Client& client) {
   LockFrontend* const via = frontend(client);
@@ -481,9 +482,9 @@ void Locks::granted(Client& client, Token token) {
   step(client);
 }
 
-// Checks that the token was not granted before, and returns true if it is new. A token may be
-// repeated only if the client re-acquires a lock that it still holds. Such a request must not have
-// been queued, unless it asks for more permits of a semaphore.
+// Returns true if the token has never been granted before. A repeated token is reported as an
+// error, unless the client has re-acquired a lock that it still holds. Re-acquiring must succeed
+// without queueing; only a request for more permits of a semaphore may have waited.
 bool Locks::is_given_first(const Client& client, Token token) {
   const GroupId group = group_of(client.asked.who.domain.value());
   const Given::Kind kind = given_.note(group, client.asked, token, world_.now());
@@ -576,8 +577,9 @@ bool Locks::has_fault(std::string_view kind) const {
 
 bool Locks::idle() { return clients_.empty() || unfinished().empty(); }
 
-// Leftover locks are not reported in plans with clock jumps. After a jump, the timestamps of a
-// group may stand still until the clocks have caught up, so its leases do not expire.
+// Describes what has not finished yet, such as locks left behind by clients that are gone. Such
+// locks are tolerated if the simulation injects clock jumps. After a jump, a group's time may stand
+// still until the clocks have caught up, and no lease expires meanwhile.
 std::string Locks::unfinished() {
   for (const Client& client : clients_) {
     if (!client.resting) {

@@ -8,7 +8,7 @@
 // with locks that it has lost.
 //
 // A client "believes" that it holds a lock from the grant until it releases the lock, but for no
-// longer than one lease after it sent its last successful request. The checks are:
+// longer than one lease period after it sent its last successful request. The checks are:
 //
 //   exclusion   no two clients believe that they hold a lock in conflicting modes. A new fencing
 //               token exceeds all tokens of that lock that clients had received before the request,
@@ -21,7 +21,7 @@
 //   fairness    a queued request is granted before later requests that conflict with it
 //   no loss     no owner waits for a lock that is free
 //   deadlocks   none arises within a lock domain, and one across domains is resolved in time (in
-//               plans without faults). Only an owner that is or would be deadlocked gets a deadlock
+//               runs without faults). Only an owner that is or would be deadlocked gets a deadlock
 //               error
 //   no leak     when the clients are gone and their leases have expired, nothing is left
 //
@@ -90,9 +90,10 @@ class Fenced {
 // (re-entrance). Clients do that when the lease has expired by their own clock but not by the
 // cluster's. In that case all of the following must hold; otherwise the token was granted twice:
 //
-//   owner    the same owner received the token before, and was not told since that it is lost
-//   locks    for each requested lock, the owner has received this token or a smaller one, and for
-//            one of them exactly this one. The same holds for permits, which are added up
+//   owner    the same owner received the token before, and has not since learned that its lease
+//            expired
+//   locks    the owner already holds each requested lock, and the largest of their tokens is the
+//            repeated token. This also applies to semaphores, whose permits add up
 //   nobody   no client has since been granted one of these locks in a conflicting mode, which would
 //            prove that the owner's hold had ended
 //
@@ -162,7 +163,7 @@ class Locks final : public Workload {
     bool resting = true;
     std::map<uint32_t, Instant> valid;  // until when the client relies on its lease, by domain
     std::vector<Held> held;
-    std::set<LockKey> parted;  // locks released in this session, which it will not request again
+    std::set<LockKey> parted;  // locks that this session has released and will not request again
     // The acquire or upgrade request that is in progress.
     service::lock::Acquire asked;
     std::vector<std::string> names;  // owns the strings that `asked` points to
@@ -172,8 +173,9 @@ class Locks final : public Workload {
     // larger.
     std::map<LockKey, Token> floors;
     Instant queued;  // when the request was first seen in a lock's queue
-    // The client number and token of each conflicting request that was sent after this client was
-    // queued, but got its response first. For fairness, this client must receive a smaller token.
+    // Conflicting requests that seem to have overtaken this one, as (client number, token). They
+    // were sent after this request was queued, but were answered first. That is fair only if this
+    // request was in fact granted before them, so it must receive a smaller token.
     std::vector<std::pair<uint32_t, Token>> overtakers;
   };
   struct Told {
@@ -222,7 +224,8 @@ class Locks final : public Workload {
   std::vector<Client> clients_;
   std::map<LockKey, Told> told_;
   Given given_;
-  // When each deadlocked wait was first seen, by owner and step.
+  // When each deadlocked request was first seen. A request is identified by its owner's name and
+  // its sequence number (Client::step).
   std::map<std::pair<std::string, uint64_t>, Instant> stuck_since_;
   std::set<std::string> ever_stuck_;  // the owners that were ever seen in a deadlock
   // Per node, the sum of its applied indexes at the last check.

@@ -172,9 +172,9 @@ void Messages::on_push(Subscriber& subscriber, const RedisReply& push) {
   }
 }
 
-// Checks the order of a received message. An acknowledged message was published before the next one
-// was sent, so it must arrive in order. One with an unknown outcome may arrive at any later time,
-// or never.
+// Checks the order of a received message. If a PUBLISH was acknowledged, it took effect before the
+// next PUBLISH was sent, so its message must arrive in order. If the outcome of a PUBLISH is
+// unknown, its message may arrive at any later time, or never.
 void Messages::on_message(const Channel& channel, Subscription& subscription, size_t number) {
   world_.count("redis_message");
   const std::string message = "message " + std::to_string(number) + " of " + channel.name;
@@ -210,9 +210,9 @@ void Messages::track_later(Tracker& tracker) {
   }
 }
 
-// Reads a counter and caches it, as a client with CLIENT TRACKING does. This detects an
-// invalidation that overtakes the reply with the old value: the client would cache that value
-// forever, and the final check would find it.
+// Reads a counter and caches it, as a client with CLIENT TRACKING does. This tests that an
+// invalidation never arrives before the reply that it invalidates. If that happened, the stale
+// value would stay cached, and the workload's final check would report it.
 void Messages::track(Tracker& tracker) {
   if (!is_connected(tracker.connection)) {
     tracker = {

@@ -9,7 +9,7 @@
 // The checks:
 //   - Within one connection, no message is repeated, and none overtakes an acknowledged one.
 //   - A subscriber receives every acknowledged message between its SUBSCRIBE and its UNSUBSCRIBE,
-//     unless it is disconnected. It receives none outside of them.
+//     unless it is disconnected. It receives no message while it is not subscribed.
 //   - When the cluster has healed, no tracker keeps an old value.
 #pragma once
 

@@ -5,8 +5,9 @@ namespace quorate::sim {
 namespace {
 
 constexpr size_t kPopWorkers = 6;
-// A node requeues a popped job if its delivery fails. This is the minimum time after the pop during
-// which the node does so only if the connection breaks.
+// The checker counts an acknowledgement only if it comes within this time after the pop. Until
+// then, a node requeues the job only if the worker's connection breaks. Later, the node may already
+// have requeued the job, so a second delivery is not a violation.
 constexpr Duration kHeldForCertain = Duration::millis(900);
 // The maximum time for which a simulated worker stops reading from its socket. It is longer than
 // the one second for which a node tracks the delivery of a popped job.
@@ -91,8 +92,8 @@ void Pops::pop(Worker& worker) {
         complain("a blocking pop got an error: " + reply->text);
       } else if (reply != nullptr && !reply->elements.empty()) {
         const Delivery delivery{leading_number(reply->elements.at(1).text), asked};
-        // If several pops were pipelined, the worker's next pop implicitly acknowledges only the
-        // last of their jobs, so remember only that job.
+        // A worker acknowledges a job by sending its next pop. In a pipeline of pops, only the job
+        // from the last pop is acknowledged in this way, so the earlier jobs are not remembered.
         worker.last = left == 1 ? delivery : Delivery();
         on_job(delivery, previous);
       }

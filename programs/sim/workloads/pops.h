@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// Pops: a producer pushes jobs to a list and to a sorted set, and workers take them with blocking
-// pops, alone or in pipelines. Workers stop reading, and their connections break.
+// Pops: a producer pushes jobs to a list and to a sorted set. Workers take the jobs with blocking
+// pops, which they send singly or in pipelines. The workload also simulates workers that stop
+// reading, and broken connections.
 //
 // The checks:
 //   - Each job whose push was acknowledged reaches a worker at least once.

@@ -61,8 +61,8 @@ class RedisFrontend final : public Frontend, private resp::Topology, private lis
     options.server.at_end_of_turn = [&timer = parts.timer](UniqueFunction<void()> callback) {
       timer.defer(std::move(callback));
     };
-    // In every second process, the output buffer limit is tiny, so that a slow reader causes
-    // backpressure after a few replies.
+    // Give half of the simulated server processes a tiny output buffer, so that a slow client
+    // causes backpressure after a few replies.
     if (parts.life.value() % 2 == 0) {
       options.server.unread_bytes_max = 512;
     }

@@ -49,8 +49,8 @@ inline constexpr std::string_view kGuest = "guest";
 class RedisConnection : public std::enable_shared_from_this<RedisConnection> {
  public:
   using Words = std::vector<std::string>;
-  // The reply is null if the connection ended before it arrived. The callback must not hold a
-  // shared_ptr to the connection, which would be a reference cycle.
+  // `reply` is null if the connection was closed without a reply. The callback must not hold a
+  // shared_ptr to the connection, because that would create a reference cycle.
   using OnReply = UniqueFunction<void(const RedisReply* reply)>;
   using OnPush = UniqueFunction<void(const RedisReply& push)>;
   struct Login {

@@ -53,9 +53,9 @@ Registers::Registers(Cluster& cluster)
 }
 
 // Returns true if the register is stored as a Redis key, and false if it is stored in the test
-// state machine RegisterMachine. Plans that simulate rolling upgrades put all counters into the
-// RegisterMachine, because they need a command that the older release lacks, and "add" is that
-// command.
+// state machine RegisterMachine. A simulated rolling upgrade needs a command that the older release
+// lacks, and uses RegisterMachine's "add" for that. So in such a simulation, all counters are
+// stored in RegisterMachine.
 bool Registers::is_in_redis(uint32_t key) const {
   if (!cluster_.has_services()) {
     return false;

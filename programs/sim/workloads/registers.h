@@ -1,18 +1,19 @@
 // SPDX-License-Identifier: Apache-2.0
-// Registers: the main workload, which runs in every plan. Random clients read and write registers
-// through random nodes. In even-numbered registers, every write stores a unique value. Odd-numbered
-// registers are counters.
+// Registers: the main workload, which runs in every simulation. Random clients read and write
+// registers through random nodes. In even-numbered registers, every write stores a unique value.
+// Odd-numbered registers are counters.
 //
 // Most registers are Redis keys. Their clients send RESP bytes to the real connection code: single
-// commands, pipelines, MULTI, WATCH, ONCE, and READ at each consistency level. The others live in
-// the RegisterMachine and are reached through the node's Proposer. They test what Redis clients
-// cannot: commands of a newer release, commands without deduplication, and the log index at which a
-// read was served.
+// commands, pipelines, MULTI, WATCH, ONCE, and READ at each consistency level. The remaining
+// registers are stored in the RegisterMachine, and are accessed through the node's Proposer. These
+// registers test what Redis clients cannot: commands of a newer release, commands without
+// deduplication, and the log index at which a read was served.
 //
 // The checks:
 //   - The history of each register is linearizable. A bounded read counts as if it had started
 //     earlier by its staleness bound. When the cluster has healed, every register is read again.
-//   - An eventual read returns a value that was written, and never goes back within one process.
+//   - An eventual read returns a value that was written. Within one process, it never sees an older
+//     state than an earlier read did.
 #pragma once
 
 #include <map>
@@ -36,7 +37,7 @@ class Registers final : public Workload {
   void finish();
   [[nodiscard]] bool idle() override { return requests_.empty(); }
   [[nodiscard]] std::string unfinished() override;
-  // Returns a description of the first violation, or "".
+  // Checks the recorded reads and writes for consistency. Returns the first violation, or "".
   [[nodiscard]] std::string check();
   [[nodiscard]] uint64_t operations() const { return operations_; }
   [[nodiscard]] uint64_t unknown() const { return unknown_; }
@@ -116,8 +117,8 @@ class Registers final : public Workload {
   std::map<uint64_t, Request> requests_;           // those that have not ended, by id
   std::vector<std::string> names_;                 // the key of each register in Redis
   std::vector<std::vector<Operation>> histories_;  // by register
-  // The highest log index that eventual reads have seen, by process, group and incarnation of the
-  // replica (Cluster::birth()). It must never decrease.
+  // The highest log index at which a replica has served an eventual read. Later reads must not see
+  // a lower index. The key is (process, group, incarnation of the replica from Cluster::birth()).
   std::map<std::tuple<LifeId, GroupId, uint64_t>, Index> seen_index_;
   std::vector<uint32_t> written_to_;  // for each unique value, the register that it was written to
   uint64_t operations_ = 0;

@@ -52,8 +52,8 @@ class StoreFrontend final : public Frontend {
   kv::Watches watches_;
 };
 
-// VerbFrontend: the generic API (verb::Api) of one service on one node. It is polled, so that
-// blocking calls are served.
+// VerbFrontend: the generic API (verb::Api) of one service on one node. The simulation polls this
+// frontend, because blocking calls need polling to complete.
 template <class Machine>
 class VerbFrontend final : public Frontend {
  public:

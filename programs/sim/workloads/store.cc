@@ -253,8 +253,8 @@ void Store::put(Client& client, kv::Api& api) {
 
 void Store::put_many(Client& client, kv::Api& api) {
   const std::string first = "k" + std::to_string(prng_.below(kStoreKeys));
-  // Append "0" to get a second, different key: "k3" becomes "k30". Of the resulting keys, only
-  // "k10" is also written by put().
+  // The second key must differ from the first, so append "0": "k3" becomes "k30". Except for "k10",
+  // these longer keys are outside the range of keys that put() writes.
   const std::string last = first + "0";
   const std::string text = make(any_value());
   kv::PutMany command{.keyspace = keyspace_of(client.group)};
@@ -320,8 +320,8 @@ void Store::turn_index(Client& client, kv::Api& api) {
   }
 }
 
-// Tests the rate limiter. A bucket gains one token a year, so it must allow exactly kBurst requests
-// during a simulation.
+// Tests the rate limiter. A bucket starts with kBurst tokens and refills by only one token a year.
+// So it must allow exactly kBurst requests during a simulation.
 void Store::take_token(Client& client, kv::Api& api) {
   Bucket& bucket = buckets_[client.group];
   if (bucket.sent == kTakesPerBucket) {

@@ -224,9 +224,9 @@ std::string StoreJudge::judge(const Case& it, const Got& got) {
       return got.key + " was read long after it had expired" + at(got.floor);
     }
   }
-  // Check for a stale read: the key must not have changed between the revision that the read
-  // returned and the start of the read. A result of "not found" is accepted if the key may have
-  // expired or been deleted.
+  // Check for a stale read. The read had to see all changes up to revision `got.floor`, so none of
+  // them may be newer than the returned version of the key. A result of "not found" is accepted if
+  // the key may have expired or been deleted.
   for (uint64_t revision = got.floor; revision > got.modified; --revision) {
     const Event& event = it.truth.events[revision - 1];
     if (event.is_ours && event.key == got.key && is_of_a_key(event.kind)) {

@@ -15,7 +15,8 @@
 //   buckets   a rate limiter allows exactly as many requests as it has tokens
 //   watches   each change arrives once, in order and without gaps, whichever nodes are used
 //
-// A key that is about to expire may be missing in a read, because the reader's clock is unknown.
+// The checks allow a read to miss a key that is about to expire, because they do not know which
+// clock time the read used.
 #pragma once
 
 #include <cstdint>
@@ -110,7 +111,7 @@ class StoreJudge {
   // Runs all checks. Returns the first violation, or "".
   [[nodiscard]] std::string judge() const;
   // Returns true if some changes had already been dropped from a replica's history before learn()
-  // could copy them. The reference is then incomplete, and that group is not checked.
+  // could copy them. Such a group is not checked, because the record of its changes is incomplete.
   [[nodiscard]] bool has_gap() const;
 
  private:

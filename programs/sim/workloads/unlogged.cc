@@ -138,8 +138,8 @@ void Unlogged::judge(Client& owner, uint64_t epoch, uint64_t floor, uint64_t ack
   world_.count(seen != 0 ? "unlogged_read" : "unlogged_missing");
   if (seen != 0 && seen < floor) {
     complain("stale read of a memory-only cache value: " + std::to_string(seen) +
-             " was read from the key of client " + std::to_string(owner.number) + " after " +
-             std::to_string(floor));
+             " was read from the key of client " + std::to_string(owner.number) +
+             ", but the value must be at least " + std::to_string(floor));
   }
   if (owner.epoch == epoch) {
     owner.floor = std::max(owner.floor, seen != 0 ? seen : acknowledged + 1);

@@ -2,13 +2,14 @@
 // Unlogged: clients of cache values that are not written to the Raft log, and exist only in the
 // memory of a leader.
 //
-// Each client increments a key of its own and reads those of others, at any node. A value may be
-// lost when its leader changes. The check is that a read returns either nothing, or at least:
+// Each client increments its own key and reads the keys of other clients, through any node. A value
+// may be lost when the leader changes, so a read may find nothing. If a read returns a number, that
+// number must be at least as large as both of these:
 //
 //   - the largest number that was acknowledged before the read began
 //   - the largest number that an earlier read has seen
 //
-// Once a read has found nothing, the numbers that were acknowledged before it must not reappear.
+// Once a read has found nothing, numbers that were acknowledged before that read must not reappear.
 #pragma once
 
 #include <cstdint>

@@ -294,9 +294,9 @@ void Fleet::confirm_stop(const Worker& worker, const Attempt& attempt) {
   }
 }
 
-// Checks the attempts (task executions) in `living`, which according to a heartbeat response still
-// belonged to the worker at log index `at`. Up to that index, the cluster must not have given their
-// tasks or locks to newer attempts. Their total CPU demand must not exceed the worker's capacity.
+// Checks a heartbeat response, which says that the worker still owned the task attempts in `living`
+// at log index `at`. Up to that index, no newer attempt may have received the same task or lock.
+// Together, the attempts in `living` must not exceed the worker's CPU capacity.
 void Fleet::check_living(const Worker& worker, const std::vector<Attempt>& living, Index at) {
   uint64_t cpu = 0;
   for (const Attempt& attempt : living) {

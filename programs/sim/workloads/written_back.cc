@@ -69,9 +69,9 @@ void WrittenBack::configure() {
   });
 }
 
-// Simulates an administrator who keeps dropping and recreating the region's settings through random
-// nodes, without waiting for the outcome. Each change switches the region between keeping new
-// values in the leaders' memory (write-back) and writing them to the Raft log.
+// Simulates an administrator who keeps dropping and recreating the cache region's settings through
+// random nodes, without waiting for the outcome. Each change switches the region between keeping
+// new values in the leaders' memory (write-back) and writing them to the Raft log.
 void WrittenBack::move() {
   if (stopped_) {
     return;
@@ -183,15 +183,16 @@ void WrittenBack::read(Client& client, CacheFrontend& frontend) {
 }
 
 // Checks that a read is not stale. `floors` has the smallest allowed value for each term. A value
-// that was only in a leader's memory may be lost with that leader, so it is a minimum only for
-// reads in the same term. A value from the log is recorded under term zero, and is a minimum for
-// all reads.
+// that was only in a leader's memory may be lost with that leader, so reads in another term may
+// return less. A value that reached the Raft log is recorded under term zero, and no read in any
+// term may return less.
 void WrittenBack::judge(const Client& owner, const Floors& floors, Term term, uint64_t seen) {
   for (const auto& [floor_term, floor] : floors) {
     if ((floor_term == term || floor_term.none()) && seen < floor) {
       complain("stale read of a write-back cache value: " + std::to_string(seen) +
-               " was read from the key of client " + std::to_string(owner.number) + " after " +
-               std::to_string(floor) + ", in term " + std::to_string(term.value()));
+               " was read from the key of client " + std::to_string(owner.number) +
+               ", expected at least " + std::to_string(floor) + ", in term " +
+               std::to_string(term.value()));
     }
   }
 }

@@ -2,12 +2,12 @@
 // WrittenBack: clients of a write-back cache region, which acknowledges writes before they are
 // saved. They use the same API as the server's protocols.
 //
-// Each client increments a key of its own and reads those of others, at any node. The region has
-// room for a few values only, so most reads load a value from the backing keyspace. Writes that
-// were not saved may be lost when the leader of their group fails. As long as the leader does not
-// change, nothing may be lost: a read returns at least the largest number that this leader had
-// acknowledged, or returned, before the read began. The version of a value contains the Raft term,
-// which identifies that leader.
+// Each client increments its own key and reads the keys of other clients, at any node. The region
+// has room for only a few values, so most reads load a value from the backing keyspace.
+//
+// Unsaved writes may be lost only when the group's leader changes. So a read must not return a
+// smaller number than the same leader had acknowledged or returned before the read began. The
+// leader is identified by the Raft term in the value's version.
 #pragma once
 
 #include <cstdint>

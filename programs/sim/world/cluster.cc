@@ -117,8 +117,8 @@ node::Options Cluster::options_of(NodeId id, uint64_t start) const {
   options.snapshot_log_bytes = plan_.snapshot_log_bytes;
   options.snapshot_machine_percent = 0;
   options.snapshot_step_bytes = plan_.chunk_bytes;
-  // A node with many busy groups processes them in blocks (node::Options::crowd). Force that mode
-  // in every second process, so that both code paths of the event loop are tested.
+  // A node with many busy groups processes them in batches (node::Options::crowd). Force batching
+  // in half of the processes, so that the event loop is tested both with and without it.
   if ((start + id.value()) % 2 == 0) {
     options.crowd = 1;
     options.block = 2;
@@ -190,8 +190,8 @@ bool Cluster::start(NodeId id) {
   return true;
 }
 
-// Sets up a new process and opens its client frontends. Then starts automatic replica placement or,
-// in plans without placement, gives the node the addresses of its peers.
+// Sets up a new process and opens its client frontends. If the simulation uses automatic replica
+// placement, starts it. Otherwise gives the node the addresses of its peers.
 void Cluster::enter(NodeId id, Process& process) {
   for (const SimulatedService& service : services_) {
     if (service.open != nullptr && service.is_used(plan_)) {
@@ -276,10 +276,11 @@ void Cluster::end(NodeId id, End how) {
   }
 }
 
-// Stands in for node::Placement in plans that do not run it: creates a replica on every node that a
-// group's Raft configuration lists. Also finalizes upgrades, by activating on each node the highest
-// format level (data format version) that all nodes support. Unlike in production, that level is
-// not persisted, so the simulator can still downgrade a node and check that its replicas halt.
+// Runs periodically in simulations without node::Placement, and does two of its jobs:
+// - It creates a replica on every node that a group's Raft configuration lists.
+// - It activates the highest format level (data format version) that all nodes support.
+// Unlike in production, the level is not persisted. The simulator can therefore still downgrade a
+// node, and check that the node's replicas halt.
 void Cluster::place() {
   for (const NodeId id : ids_) {
     if (running(id)) {
@@ -383,7 +384,7 @@ std::string Cluster::unsettled(NodeId id, const meta::Map& map) {
   for (const meta::Group& group : map.groups) {
     const bool wanted = meta::contains(group.wanted, id) || meta::contains(group.learners, id);
     if (wanted != (node(id)->group(group.id) != nullptr)) {
-      return "has a missing or unassigned replica of group " + std::to_string(group.id.value());
+      return "does not match the replica assignment of group " + std::to_string(group.id.value());
     }
   }
   for (const GroupId suspect : node(id)->identity().suspects) {
@@ -538,8 +539,8 @@ void Cluster::after_event(LifeId life) {
     count_births(m);
   }
   if (m.image.frozen()) {
-    // The disk has frozen, which simulates a power cut in the middle of the event. The process
-    // could not be destroyed while it was running, so that happens now.
+    // A simulated power cut has frozen the disk during this event. Destroy the process now, which
+    // was not possible while its code was running.
     restart_after(id, End::kPowerCut, Duration::millis(prng_.between(10, 2000)));
   } else if (!m.process->node->failure().ok()) {
     world_.count("node_failed");

@@ -34,7 +34,7 @@
 namespace quorate::sim {
 
 // Frontend: the interface through which simulated clients reach a service in one process. It holds
-// the service's Api and anything that must be polled. The node outlives it.
+// the service's Api and any helpers that need polling. A Frontend is destroyed before its node.
 class Frontend {
  public:
   struct Parts {
@@ -68,7 +68,7 @@ struct SimulatedService {
   void (*add)(const Plan& plan, state::SpillDisk& disk, state::Registry& registry) = nullptr;
   // Creates the frontend for one process. Null if the service needs none.
   std::unique_ptr<Frontend> (*open)(const Frontend::Parts& parts) = nullptr;
-  // Adds the caching rule. Null if no node caches the service's responses.
+  // Registers the rule that says which responses of the service may be cached. Null if none may be.
   void (*cached)(coherence::Rules& rules) = nullptr;
 };
 using SimulatedServices = std::span<const SimulatedService>;
@@ -104,7 +104,7 @@ class Cluster {
   // For plans that simulate rolling upgrades: moves all nodes to the newer release and prevents
   // further downgrades.
   void upgrade();
-  // Commands of the newer release need this format level.
+  // Rolling upgrades are simulated with a fictional next release, which has this format level.
   static constexpr uint8_t kNewerLevel = state::kFormatLevel + 1;
 
   // ---- machines, with placement ---------------------------------------------------------------
@@ -149,12 +149,12 @@ class Cluster {
   [[nodiscard]] const std::vector<NodeId>& ids() const { return ids_; }
   // A random machine that a client may use.
   [[nodiscard]] NodeId any_entry_node(Prng& prng) const;
-  // Returns a number that changes whenever the node's replica of the group is created or destroyed.
-  // Observations made under an earlier number do not apply to the current replica.
+  // Returns the incarnation number of the node's replica of the group. It changes whenever the
+  // replica is created or destroyed, so a check can discard what it knew about an earlier replica.
   [[nodiscard]] uint64_t birth(NodeId id, GroupId group) const;
-  // For plans with automatic replica placement: returns "" if every replica is on the node that the
-  // cluster map assigns it to, and no replica is suspected of missing data. Otherwise describes the
-  // first problem.
+  // Checks that automatic replica placement has converged: every replica is on the node that the
+  // cluster map assigns it to, and none is suspected of missing data. Returns the first problem
+  // found, or an empty string.
   [[nodiscard]] std::string unsettled();
   [[nodiscard]] bool is_spare(NodeId id) const { return id.value() > plan_.nodes; }
   // Returns the node that acts as the group's leader in the highest term, or none.
@@ -165,8 +165,8 @@ class Cluster {
   [[nodiscard]] const Plan& plan() const { return plan_; }
   [[nodiscard]] bool has_services() const { return !services_.empty(); }
   [[nodiscard]] World& world() { return world_; }
-  // Returns why the simulation was ended early, or "": a process was in an impossible state, or
-  // found damage that no injected fault caused.
+  // Returns the error that ended the simulation early, such as disk damage that no injected fault
+  // explains, or a process in an impossible state. Empty if there was no such error.
   [[nodiscard]] const std::string& complaint() const { return complaint_; }
 
   // Ends the simulation as failed, with this reason.

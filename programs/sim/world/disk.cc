@@ -109,7 +109,7 @@ class File : public env::File {
   bool writable_;
   std::deque<Submitted> submitted_;
   Instant busy_until_;
-  // Pending completions hold a weak_ptr to this, to detect that the File has been destroyed.
+  // Pending completions hold a weak_ptr to token_, to detect that the File has been destroyed.
   std::shared_ptr<int> token_ = std::make_shared<int>(0);
 };
 
@@ -266,7 +266,7 @@ void DiskImage::process_exit() {
     return;
   }
   freeze_after_ = 0;
-  // The kernel finishes some of the writes in progress.
+  // Only the process exits, not the machine, so the kernel still finishes some pending writes.
   for (const auto& [path, inode] : now_) {
     if (inode == nullptr) {
       continue;
@@ -425,8 +425,8 @@ std::string DiskImage::damage(const std::string& part, size_t bytes) {
   return "";
 }
 
-// Returns true if the span may be damaged: its bytes must be durable. Damage of more than one byte
-// must also avoid the most recently synced writes; see garble().
+// Returns true if the simulator may corrupt the bytes in `span`. They must already be durable. A
+// span of more than one byte must also not overlap the most recently synced writes; see garble().
 bool DiskImage::may_damage(const Inode& inode, Span span) const {
   if (span.end > std::min(inode.now.size(), inode.durable.size()) ||
       !std::equal(inode.now.begin() + static_cast<std::ptrdiff_t>(span.first),

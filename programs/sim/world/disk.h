@@ -8,10 +8,11 @@
 // survive), in any order, as env/disk.h permits. If a sync fails, no later sync makes its changes
 // durable. Linux treats dirty pages in the same way after a failed writeback.
 //
-// A crash in the middle of an event is scheduled with arm_freeze(n). After n more disk operations
-// the image freezes in the state that a power cut would leave. Every later operation of the process
-// fails, and the Cluster kills the process when the event is over. In this way, sequences of
-// blocking steps (write, sync, rename, sync the directory) can be interrupted too.
+// arm_freeze(n) schedules a crash in the middle of a simulator event (one callback). After n more
+// disk operations the image freezes in the state that a power cut would leave. Every later
+// operation of the process fails, and the Cluster kills the process when the event is over. In this
+// way, sequences of blocking steps (write, sync, rename, sync the directory) can be interrupted
+// too.
 //
 // Latency: a file's asynchronous writes complete in order, files are independent of each other;
 // blocking calls take no time.
@@ -74,9 +75,9 @@ class DiskImage {
   // Flips one bit in a synced, non-zero byte of a file whose path contains `part`. Returns
   // "path@offset", or "" if it found no such byte.
   std::string rot(const std::string& part);
-  // Like rot(), but overwrites several bytes with garbage. The most recently synced writes are
-  // never damaged. The WAL records a completed sync only in its next write, so recovery could not
-  // distinguish damage to those last writes from a torn write.
+  // Like rot(), but overwrites several bytes with garbage. It spares the most recently synced
+  // writes, because recovery would mistake damage there for a torn write: the WAL records that a
+  // sync has completed only with its next write.
   std::string garble(const std::string& part);
   void wipe();
   // copy() saves the contents of the machine's disk, and put_back() restores them. REQUIRES: no
@@ -186,7 +187,7 @@ class Disk : public env::Disk {
  private:
   DiskImage& image_;
   LifeId life_;
-  // Pending operations hold a weak_ptr to this, to detect that the Disk has been destroyed.
+  // Pending operations hold a weak_ptr to token_, to detect that the Disk has been destroyed.
   std::shared_ptr<int> token_ = std::make_shared<int>(0);
 };
 

@@ -200,12 +200,12 @@ bool Search::finish(uint32_t op) {
 }
 
 // Adds to `out` every configuration that can be reached from `from` by applying pending operations,
-// ending with the one in `slot`. The search is breadth-first. Returns false if it exceeds the
-// limit.
+// ending with the operation in `slot`. The search is breadth-first. Returns false if the number of
+// configurations exceeds limits_.configurations_max.
 bool Search::extend(const Configuration& from, size_t slot, Pasts& out) {
-  // Pruning: it is pointless to apply a write with an unknown outcome and then overwrite it before
-  // anything has read it. Configurations that end with such an unread write are tracked separately
-  // (`seen[1]`), because no blind write may follow them.
+  // Pruning: applying a write with an unknown outcome is pointless if it is overwritten before
+  // anything reads it. So the search never lets an unconditional write follow such an unread write.
+  // `seen[1]` holds the configurations that end with an unread write, and `seen[0]` all others.
   struct Step {
     Configuration past;
     bool unseen_write;

@@ -13,9 +13,9 @@
 // memoised form of Wing and Gong's search.) Two rules prune the set:
 //   1. Absorption. An operation that changes nothing, and whose response fits the state, takes
 //      effect at once. That excludes no later order, so reads never branch.
-//   2. Domination. If two configurations have the same state and the same known operations, the one
-//      that has used more unknown operations is dropped. Equal unknown operations are used in
-//      order.
+//   2. Domination. Configuration B is dropped if it differs from A only by having applied
+//      additional operations whose outcome is unknown: A keeps more options open. If several such
+//      operations have the same effect, only the first pending one is tried.
 //
 // If the set becomes empty, the history is not linearizable. The verdict names the operation whose
 // return emptied the set.

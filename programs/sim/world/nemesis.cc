@@ -181,8 +181,8 @@ void Nemesis::crash_leader(const FaultRule& rule) {
   cluster_.restart_after(id, how, around(rule.length));
 }
 
-// The crash happens between two disk operations of one event: inside a sequence of blocking steps,
-// or between the completion of a write and the node's reaction to it.
+// Cuts a node's power after a random number of disk operations. So the crash can hit in the middle
+// of a simulator event, for example after a write completes but before the node reacts to it.
 void Nemesis::crash_inside(const FaultRule&) {
   const NodeId id = any_node();
   const uint64_t operations = 1 + prng_.below(prng_.bernoulli(1, 2) ? 8 : 200);
@@ -498,15 +498,15 @@ void Nemesis::bit_rot(const FaultRule& rule) {
       note("n" + std::to_string(id.value()) + (garbles ? " garbled " : " bit rot in ") + where);
     }
   }
-  // Usually restart the node, because it notices disk corruption only when it reads the data.
+  // Usually restart the node, so that recovery reads the corrupted data and notices the damage.
   if (cluster_.running(id) && prng_.bernoulli(2, 3)) {
     cluster_.restart_after(id, Cluster::End::kPowerCut, around(rule.length));
   }
 }
 
-// One node misses some writes. Then all others lose power, and the log of one of them is garbled.
-// The stale and the damaged node return first. They are a majority of three nodes, but they must
-// not elect a leader that lacks a committed entry.
+// Tests an election with a damaged log. Node A is down and misses some writes. Then all other nodes
+// lose power, and node B's log is corrupted. A and B restart first. In a cluster of three they form
+// a majority, but they must not elect a leader that lacks a committed entry.
 void Nemesis::damaged_election(const FaultRule& rule) {
   const NodeId stale = any_running();
   if (rot_victims_.empty() || stale.none() || stale == rot_victims_.front()) {
@@ -625,8 +625,8 @@ void Nemesis::transfer_and_cut(const FaultRule& rule) {
   });
 }
 
-// Cuts the leader of a group off from the other voters, but not from the remaining nodes. It keeps
-// serving those nodes until it steps down, while the other replicas elect a new leader.
+// Cuts a group's leader off from the group's other voters, which then elect a new leader. Nodes
+// that are not voters can still reach the old leader, and it serves them until it steps down.
 void Nemesis::exile_leader(const FaultRule& rule) {
   const GroupId group(1 + static_cast<uint32_t>(prng_.below(cluster_.plan().groups)));
   const NodeId leader = cluster_.leader_of(group);
@@ -686,10 +686,10 @@ void Nemesis::cut_off(NodeId id, const std::vector<NodeId>& others, bool cut) {
   }
 }
 
-// Makes a random membership change that adds a member, removes one, or does both. Sometimes it
-// replaces two members at once, so that the old and the new majority share only one voter. New
-// members start as learners, as in production, because a group whose new voters have no data yet
-// could not replace a dead leader.
+// Randomly adds, removes or replaces a member of a group. Sometimes two members are replaced at
+// once, so that the old and the new majority share only one voter. New members start as learners,
+// as in production. If they became voters before they had any data, the group might be unable to
+// replace a dead leader.
 void Nemesis::membership(const FaultRule&) {
   const GroupId group(static_cast<uint32_t>(prng_.below(cluster_.plan().groups + 1)));
   change_members(group);
@@ -836,9 +836,9 @@ void Nemesis::lose_directory(const FaultRule& rule) {
     operator_.lose_directory(victim, around(rule.length));
     return;
   }
-  // The worst case: recent writes are only on the victim and on one other node (`holder`), which
-  // loses power just as the victim's disk is wiped. The third node (`behind`) lacks those writes,
-  // and must not be elected with the vote of the empty victim.
+  // Set up the worst case. Recent writes reach only `victim` and `holder`. Then `victim` loses its
+  // disk, and `holder` loses power. The third node, `behind`, lacks those writes, so `victim` must
+  // not help to elect it.
   std::vector<NodeId> others = cluster_.ids();
   std::erase(others, victim);
   const NodeId behind = others[prng_.below(2)];

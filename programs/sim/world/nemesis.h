@@ -8,7 +8,7 @@
 //   - Raft must be safe under any loss of unsynced writes, messages or processes, and under any
 //     clock drift within the lease margin.
 //   - Bit rot hits only a minority of the machines, chosen once per run. An acknowledged
-//     write may be on no more than a majority, and one intact copy must remain.
+//     write might be stored on just a majority, and at least one of those copies must stay intact.
 //
 // stop() repairs all faults: afterwards the cluster must recover by itself.
 #pragma once

@@ -88,7 +88,7 @@ void Net::try_connect(NodeId peer, uint64_t epoch) {
   }
 }
 
-// Accepts a connection from `peer`. It carries both directions, so this node can respond at once.
+// Accepts a connection from `peer`. Connections are bidirectional, so this node can reply at once.
 void Net::connected_by(NodeId peer, LifeId life) {
   newest_[peer] = std::max(newest_[peer], life);
   const auto [at, is_new] = links_.try_emplace(peer);

@@ -57,7 +57,7 @@ class Network {
   // frame.
   using RoundTrip = UniqueFunction<Duration(NodeId from, NodeId to)>;
   void set_round_trip(RoundTrip round_trip) { round_trip_ = std::move(round_trip); }
-  // Called for each frame that leaves a process, even if it is lost later.
+  // Called for each frame that a process sends, even if the network then loses the frame.
   using Tap = UniqueFunction<void(NodeId from, NodeId to, std::string_view frame)>;
   void set_tap(Tap tap) { tap_ = std::move(tap); }
   [[nodiscard]] const LinkModel& model() const { return model_; }

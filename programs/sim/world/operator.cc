@@ -184,7 +184,7 @@ void Operator::say(const Errand& errand) {
 }
 
 void Operator::answered(const Errand& errand, const Status& status) {
-  // After a retryable error, work() repeats the command. Any other response ends the task: the
+  // After a retryable error, work() sends the command again. Any other response is final: the
   // command succeeded, had already been applied, or is no longer allowed.
   if (row_of(status.code()).retry != Retry::kNo) {
     return;

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Operator: simulates the administrator who adds and removes the machines of a cluster, in plans
-// with `placement 1`.
+// Operator: simulates the administrator who adds and removes the machines of a cluster. It runs in
+// scenarios where replicas are assigned automatically, as in production (`placement 1` in plan.h).
 //
 // Each task is a command to the meta group, the Raft group that stores the cluster map. The command
 // is retried until the map shows its effect or the group rejects it. The nodes do everything else
@@ -37,12 +37,12 @@ class Operator {
   void rest(Duration length);
   void replace();
   void lose_node();
-  // Chooses the machine that loses its disk next, or returns none if no loss is safe now. Until
-  // that loss has happened, no other machine is chosen.
+  // Chooses the machine that loses its disk next. Returns an empty id if losing a disk is unsafe
+  // now, or if the previously chosen machine has not lost its disk yet.
   [[nodiscard]] NodeId choose_loss();
   void lose_directory(NodeId id, Duration length);
-  // Stops starting new tasks, and lets all drained nodes resume. Tasks that have begun are
-  // completed.
+  // After this call, the operator starts no new task, but completes those that have begun. All
+  // drained nodes are put back into service.
   void stop();
 
  private:

@@ -210,7 +210,10 @@ Result<Plan> parse_plan(const std::string& name, std::string_view text) {
       plan.groups == 0 || plan.keys == 0 || plan.clients == 0 || plan.lock_domains == 0 ||
       plan.locks == 0 || plan.replication > plan.nodes) {
     return Status(Code::kInvalidArgument,
-                  "plan " + name + ": the settings are out of range or inconsistent");
+                  "plan " + name +
+                      ": nodes, groups, keys, clients, locks and lock domains must be positive; "
+                      "nodes plus spares must not exceed 64; zones and replication must not "
+                      "exceed nodes; distances, if given, need one value per pair of zones");
   }
   return plan;
 }

@@ -57,7 +57,7 @@ struct Plan {
   uint64_t reads_percent = 40;
   uint64_t cached_percent = 0;  // share of the reads that use the node's cache
   uint64_t idle_percent = 0;    // share of the time in which all clients are idle
-  // The clients of each workload in workloads/. A workload without clients does not run.
+  // The number of clients for each workload in workloads/. Zero disables the workload.
   uint64_t unlogged_clients = 0;  // needs cached_percent
   uint64_t write_back_clients = 0;
   uint64_t lock_clients = 0;
@@ -81,8 +81,8 @@ struct Plan {
   DiskModel disk;
   int64_t drift_ppm = 100;  // each clock drifts by up to this many parts per million
   std::vector<FaultRule> faults;
-  // Counters of rare events (World::count()) that must be above zero after `reach_seeds` seeds.
-  // They show that the plan really tests what it is meant to.
+  // The names of rare events (World::count()) that must each occur at least once in `reach_seeds`
+  // runs with different seeds. This shows that the plan tests what it is meant to test.
   std::vector<std::string> must_reach;
   uint64_t reach_seeds = 8;
 

@@ -4,8 +4,10 @@
 // exists in an older and a newer version, so that rolling upgrades can be simulated.
 //
 //   command  = kind u8, key u32, argument u64, expected u64, padding (the rest)
-//   answer   = status, ok u8, value u64          (value: before a delete or swap, after an add)
+//   answer   = status, ok u8, value u64
 //   record   = value u64, padding
+//
+// The answer to an add has the register's new value. All other answers have its previous value.
 #pragma once
 
 #include <memory>
@@ -72,7 +74,7 @@ class RegisterMachine {
   state::Table table_;
 };
 
-// The machine of the older release, which does not support additions.
+// The state machine of the older release, which does not support the add command (OpKind::kAdd).
 class OlderRegisterMachine : public RegisterMachine {
  public:
   [[nodiscard]] static Result<Command> decode_command(std::string_view bytes);

@@ -22,7 +22,7 @@ class Workload {
   Workload& operator=(const Workload&) = delete;
 
   virtual void start() = 0;
-  // Stops starting new operations. Pending ones continue until idle() returns true.
+  // After this call, clients start no new operations. idle() tells when the pending ones are done.
   virtual void stop() { stopped_ = true; }
   // Called after each event of a node's process, unless the process crashed during that event.
   virtual void after_event(NodeId) {}

@@ -30,7 +30,8 @@ namespace quorate::sim {
 // Formats a duration as "1.234567s", for timelines and reports.
 [[nodiscard]] std::string show(Duration duration);
 
-// Identifies one run of a process, from its start to its death. Zero stands for the world itself.
+// Identifies one run of a process, from its start to its death. Zero is used for the simulator's
+// own events, which belong to no process.
 using LifeId = Strong<struct LifeTag, uint32_t>;
 
 class World {
@@ -76,8 +77,8 @@ class World {
   [[nodiscard]] uint64_t hash() const { return hash_; }
   [[nodiscard]] uint64_t events() const { return events_; }
   [[nodiscard]] Instant now() const { return now_; }
-  // Increments the coverage counter of a rare code path. A plan fails if a counter in its
-  // must_reach list stays zero.
+  // Increments the coverage counter of a rare code path. A test scenario (Plan) fails if a counter
+  // in its must_reach list stays zero.
   void count(std::string_view path, uint64_t times = 1);
   [[nodiscard]] const std::map<std::string, uint64_t, std::less<>>& counts() const {
     return counts_;
@@ -86,8 +87,8 @@ class World {
   // ---- timeline -----------------------------------------------------------------------------
   void set_tracing(bool print) { print_ = print; }
   [[nodiscard]] bool tracing() const { return print_; }
-  // Prints a line of the timeline if tracing is on. `who` is zero for events of the world itself.
-  // Callers should build `what` only if tracing() is true.
+  // Prints a line of the timeline if tracing is on. `who` is zero for events that belong to no
+  // node. Callers should build `what` only if tracing() is true.
   void trace(NodeId who, const std::string& what);
 
  private:
@@ -129,9 +130,10 @@ class World {
 
 // The virtual clock and timer of one process.
 //
-// ClockModel belongs to the machine: its monotonic clock runs a little fast or slow (drift, in
-// parts per million, which may change while it runs) and its wall clock jumps. Clock and Timer are
-// what a node sees of it. A timer is due by the node's own monotonic clock.
+// ClockModel simulates the clocks of a machine. The monotonic clock runs a little fast or slow;
+// this drift is given in parts per million and may change over time. The wall clock can jump. A
+// node uses these clocks through Clock and Timer. Timer deadlines refer to the node's own monotonic
+// clock.
 //
 // Timer::defer() runs its callback after a random delay of up to kTurnDelayMax, so that different
 // seeds group the inputs into different iterations of the event loop.

@@ -30,7 +30,8 @@ bool is_unavailable(std::string_view value) {
          value == "\"X19kZWJleml1bV91bmF2YWlsYWJsZV92YWx1ZQ==\"";
 }
 
-// Converts milliseconds since 1970 to a JSON value. `form` is the table's option `timestamps`.
+// Converts milliseconds since 1970 to a JSON value. `form` is the time format, such as "ms", that
+// the table's `timestamps` option selects.
 std::string json_time(int64_t millis, const std::string& form) {
   const std::string fraction = "." + std::to_string(1'000 + millis % 1'000).substr(1);
   if (form == "s" || form == "ms" || form == "us") {
@@ -61,8 +62,8 @@ Changes::Changes(const kernel::Table& table, bool dates_deletions)
       key_.push_back(column.name);
     }
   }
-  // The key of a Kafka message is normally copied into the PRIMARY KEY columns. Turn that off if
-  // one of them is a computed column, because its expression defines its value.
+  // The key of a Kafka message is normally copied into the PRIMARY KEY columns. Copy nothing if a
+  // PRIMARY KEY column is computed: that column must get its value from its expression.
   if (key_.size() < table.key.size()) {
     key_.clear();
   }
@@ -171,8 +172,8 @@ Changes::Key Changes::key_in(const Fields& fields) const {
   return key;
 }
 
-// Parses a message key: either an object with the key columns, or the value of the only key column
-// as JSON or plain text.
+// Parses the key of a Kafka message. The key may be a JSON object with the PRIMARY KEY columns. If
+// there is only one such column, the key may also be its bare value, as JSON or plain text.
 Changes::Key Changes::key_of_message(std::string_view key) {
   key = has_keys_ ? payload_of(key) : "";
   Fields fields;

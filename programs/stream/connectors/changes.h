@@ -8,8 +8,8 @@
 //   debezium   {"op":"d","before":{"id":1}}                      {"id":1,"_deleted":true}
 //              {"op":"u","before":{"id":1},"after":{"id":2}}     a deletion of 1, then {"id":2}
 //
-// If a Kafka message has a key, it overrides the key fields in the message's value. That way, a
-// later tombstone, which has only the message key, refers to the same row.
+// The key of a Kafka message, if present, overrides the key fields in the message's value. A later
+// tombstone has only the message key, and must refer to the same row.
 #pragma once
 
 #include <string>
@@ -27,8 +27,8 @@ class Changes {
   // Otherwise the deletion would have the old timestamp of the row that it deletes.
   Changes(const kernel::Table& table, bool dates_deletions);
 
-  // Appends zero, one or two objects. An empty `value` is a tombstone. An empty `key` means that
-  // the message has none.
+  // Converts one message into up to two rows, and appends them to `objects` as JSON. An empty
+  // `value` is a tombstone. `key` is empty if the message has no key.
   [[nodiscard]] Status add(std::string_view key, std::string_view value,
                            std::vector<std::string>& objects);
 

@@ -29,9 +29,9 @@ class Cluster {
   // manage this job.
   [[nodiscard]] virtual std::optional<Attempt> attempt() { return std::nullopt; }
 
-  // For each table, the cluster stores a "mark" that identifies the last checkpoint to change the
-  // table (worker/table_marks.h). check_marks() fails if the job is starting from an older state.
-  // Its second argument is what save_marks() returned for the restored checkpoint, or empty.
+  // Fails if the job's restored state does not match the contents of its tables. To detect that,
+  // the cluster stores a version number ("mark") for each table; see worker/table_marks.h. The
+  // second argument is what save_marks() returned for the restored checkpoint, or empty.
   [[nodiscard]] virtual Status check_marks(const std::vector<kernel::Statement>&,
                                            std::string_view) {
     return Status::success();

@@ -130,10 +130,9 @@ bool is_json_null(std::string_view line) {
   return line.substr(std::min(line.find_first_not_of(" \t\r\n"), line.size())).starts_with("null");
 }
 
-// Returns the first index, starting from `at`, whose JSON object comes from a different input line
-// than the previous object. origins[i] is the line of object i. One line yields two objects if it
-// is an update that changes a key. That deletion and insertion must be accepted or skipped
-// together.
+// Returns the first index at or after `at` where a new input line begins. origins[i] is the input
+// line of JSON object i. A line that updates a row's key yields two objects, a deletion and an
+// insertion, which must be accepted or skipped together.
 size_t next_line_at(std::span<const size_t> origins, size_t at) {
   while (at < origins.size() && origins[at] == origins[at - 1]) {
     ++at;
@@ -181,7 +180,7 @@ Status Decoder::prepare_csv(kernel::Engine& engine, const Table& table,
 
 Status Decoder::prepare_json(kernel::Engine& engine, const Table& table,
                              const std::vector<bool>& used) {
-  // The fast parser accepts only times in UTC, which need no conversion.
+  // Rows from the fast parser (JsonRows) need no time zone conversion: it accepts only UTC times.
   Table in_utc = table;
   if (timestamps_of(table) == "zoned") {
     in_utc.options["timestamps"] = "text";

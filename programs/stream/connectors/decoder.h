@@ -38,9 +38,11 @@ class MessageRows {
   // REQUIRES: !table.message.empty().
   explicit MessageRows(const kernel::Table& table);
 
-  // Returns the columns of the batch. Headers are a JSON string.
+  // Returns the columns of the batch. The column `_headers` has the message's headers as a JSON
+  // string.
   [[nodiscard]] const std::vector<kernel::Column>& columns() const { return columns_; }
-  // Returns one row for each index in `numbers`. The batch is valid until the next call.
+  // Returns a batch whose row i has the metadata of messages[numbers[i]]. The batch is valid until
+  // the next call.
   [[nodiscard]] kernel::Batch batch(std::span<const Message> messages,
                                     std::span<const size_t> numbers);
 
@@ -67,8 +69,8 @@ class Decoder {
                                                              std::string_view header);
 
   // Decodes the lines and calls `visit` with their rows. Error messages use `name` (the file, topic
-  // or queue) and `first` (the number of the first line). If needs_messages() is true, a topic or
-  // queue must pass the metadata of each line in `messages`.
+  // or queue) and `first` (the number of the first line). If needs_messages() is true, a caller
+  // that reads a topic or queue must pass the metadata of each line in `messages`.
   [[nodiscard]] Status push(std::span<const std::string_view> lines, const std::string& name,
                             uint64_t first, const kernel::Visit& visit,
                             std::span<const Message> messages = {});
@@ -103,8 +105,8 @@ class Decoder {
   [[nodiscard]] Status push_changes(const Input& input);
   [[nodiscard]] Status push_texts(Lines texts, Origins origins, const Input& input);
   [[nodiscard]] Status push_each(Lines texts, Origins origins, const Input& input);
-  // Converts the batch to table rows and visits them. Sets `is_read` once decoding has succeeded,
-  // so that the caller can tell parse errors from downstream errors.
+  // Converts the batch to table rows and passes them to `input.visit`. Sets `is_read` once decoding
+  // has succeeded, so that the caller can tell parse errors from downstream errors.
   [[nodiscard]] Status convert(const kernel::Chain& chain, kernel::Batch batch, Origins origins,
                                const Input& input, bool& is_read);
   [[nodiscard]] Status give(kernel::Batch& rows, const kernel::Visit& visit) const;
@@ -116,8 +118,8 @@ class Decoder {
   size_t fields_ = 1;
   size_t watermark_ = 0;    // index of the watermark column
   kernel::Time ahead_ = 0;  // how far a watermark may be ahead of the clock; 0: no watermark
-                            // The fast JSON parser. It is null if a column has a type that this
-                            // parser does not support.
+
+  // The fast JSON parser. It is null if a column has a type that this parser does not support.
   std::unique_ptr<JsonRows> plain_rows_;
   kernel::Chain plain_;  // converts the output of plain_rows_ to the table's columns
   std::unique_ptr<kernel::TextRows> texts_;
@@ -126,9 +128,9 @@ class Decoder {
   kernel::Shape shape_;                // the structure of a line; for CSV, one part for each field
   JsonFields json_;
   std::vector<bool> found_;  // for each of shape_.names: seen in some line
-  // If true, json_ preprocesses each line before DuckDB parses it. This is turned on by the first
-  // line that lacks a field. It is on from the start if values must be checked for rounding
-  // (exact.h).
+  // If true, json_ adds the missing fields to each line before DuckDB parses the line. The flag is
+  // set once a batch of JSON lines fails to decode, for example because a field is missing. It is
+  // set from the start if values must be checked for rounding (exact.h).
   bool has_gaps_ = false;
   std::vector<std::string> completed_;  // the lines with missing fields added
   std::optional<Changes> changes_;

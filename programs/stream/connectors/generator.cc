@@ -32,8 +32,9 @@ struct Nexmark {
   [[nodiscard]] int64_t rows_in(int64_t events) const;
 };
 
-// `kind` is "person", "auction" or "bid". `events_per_second` determines the spacing of the
-// timestamps, and counts the events of all three kinds together.
+// Returns the query that generates one kind of Nexmark event. `kind` is "person", "auction" or
+// "bid". `events_per_second` determines the spacing of the timestamps, and counts the events of all
+// three kinds together.
 [[nodiscard]] Nexmark nexmark_events(std::string_view kind, int64_t events_per_second);
 
 namespace {
@@ -187,9 +188,9 @@ class Generator final : public Source {
 
   const Making* making() const override { return &making_; }
 
-  // The position consists of the block size and the count of numbers generated in each stripe. The
-  // block size is saved because it decides which numbers belong to a stripe. It must stay the same
-  // even if the job resumes with a different rate.
+  // Returns the state to checkpoint: the block size, and how many numbers each partition of the
+  // counter has generated (see kStripes). The block size decides which numbers belong to a
+  // partition, so it must stay the same even if the job resumes with a different rate.
   Result<std::string> position() const override {
     std::string bytes;
     Writer writer(bytes);

@@ -22,9 +22,9 @@ constexpr uint64_t kHighBits = 0x8080808080808080;
 
 bool is_digit(char c) { return c >= '0' && c <= '9'; }
 
-// Tests eight bytes at once for a quote, a backslash or a control character, and sets the high bit
-// of each such byte. A borrow may also set bits of higher bytes, so only the lowest set bit is
-// reliable.
+// Searches eight bytes at once for quotes, backslashes and control characters. In the result, each
+// matching byte has its high bit set. Only the lowest match is reliable, because the subtractions
+// can borrow from higher bytes and mark them falsely.
 uint64_t ends_in(uint64_t bytes) {
   const auto equal = [bytes](char c) {
     const uint64_t zero_if_equal = bytes ^ (kOnes * static_cast<uint64_t>(c));
@@ -97,7 +97,8 @@ bool JsonScanner::read_text(std::string_view& text) {
   return true;
 }
 
-// Returns false for surrogate pairs and \u0000, which are rare and left to the complete parser.
+// Decodes the escapes of a JSON string. Returns false for surrogate pairs and \u0000, which are
+// rare and left to DuckDB's parser.
 bool JsonScanner::unescape(std::string_view escaped, std::string& text) const {
   constexpr std::string_view kNames = "\"\\/bfnrt";
   constexpr std::string_view kMeant = "\"\\/\b\f\n\r\t";
@@ -584,7 +585,7 @@ bool JsonRows::read_value(JsonScanner& scanner, size_t column, size_t row) {
 }
 
 // Parses "2026-01-31 23:59:59", optionally with T instead of the space and with up to six
-// fractional digits. A final Z means UTC, as does no zone.
+// fractional digits. The time is read as UTC, with or without a final Z.
 bool JsonRows::read_time(std::string_view text, kernel::Time& time) {
   text.remove_suffix(text.ends_with('Z') ? 1 : 0);
   constexpr size_t kDaySize = 10;

@@ -19,8 +19,9 @@
 
 namespace quorate::stream {
 
-// JsonScanner: reads the tokens of a JSON text. A call returns false if the next token is of
-// another kind, or is valid but unusual. The caller then falls back to a complete parser.
+// JsonScanner: reads the tokens of a JSON text. A read returns false if the next token is not of
+// the requested kind. It also returns false for some rare valid input, such as very long integers
+// or deep nesting. The caller then falls back to a complete parser.
 class JsonScanner {
  public:
   // Strings with escapes are decoded into `unescaped`.
@@ -137,10 +138,11 @@ class JsonRows {
   // Returns null if there are no columns, or if a column has an unsupported type.
   [[nodiscard]] static std::unique_ptr<JsonRows> make(const std::vector<kernel::Column>& columns);
 
-  // Returns false unless all lines are plain. The lines must outlive the use of the batch.
-  // REQUIRES: lines.size() <= kBatchRowsMax.
+  // Parses one JSON object per line. Returns false if a line needs DuckDB's parser, for example
+  // because a field does not have its column's type. The lines must stay valid while the result of
+  // batch() is in use. REQUIRES: lines.size() <= kBatchRowsMax.
   [[nodiscard]] bool read(std::span<const std::string_view> lines);
-  // Sets the flags of the columns that appeared in the last read().
+  // Sets found[i] to true if column i appeared in any line of the last read().
   void note_found(std::vector<bool>& found) const;
   // Returns the first `rows` rows of the last read().
   [[nodiscard]] kernel::Batch batch(size_t rows) { return rows_.batch(rows); }

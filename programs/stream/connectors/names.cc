@@ -83,8 +83,8 @@ std::string with_types(std::string_view type,
                                  : std::max<size_t>(type.find_first_of(" ,()[]"), 1);
     const std::string_view word = type.substr(0, end);
     type.remove_prefix(word.size());
-    // A word followed by a space is a field name or part of a longer type name, and is not
-    // replaced.
+    // Replace the type names listed in `others`. Skip a word that is followed by a space, because
+    // it is a field name or part of a multi-word type name.
     const auto other = type.starts_with(' ') ? others.end() : others.find(word);
     result += other == others.end() ? word : other->second;
   }

@@ -32,12 +32,12 @@ struct FoundName {
 [[nodiscard]] std::string quoted(std::string_view name);
 // Quotes a SQL string literal: 'a text'.
 [[nodiscard]] std::string literal(std::string_view text);
-// Returns valid UTF-8 unchanged. Other bytes are escaped like a SQL BLOB, so that ::BLOB restores
-// them.
+// Returns `bytes` unchanged if they are valid UTF-8. If not, escapes the whole string like a SQL
+// BLOB (\xFF), so that a cast to BLOB restores the bytes.
 [[nodiscard]] std::string as_text(std::string_view bytes);
 
-// Replaces the types named in `others` within a DuckDB type name, at any depth of lists and
-// structs.
+// Rewrites a DuckDB type name: each type that is a key of `others` is replaced by the mapped value,
+// even inside nested lists and structs.
 [[nodiscard]] std::string with_types(std::string_view type,
                                      const std::map<std::string_view, std::string_view>& others);
 // Returns true if `type` is `part` or contains it.

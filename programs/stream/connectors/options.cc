@@ -90,8 +90,8 @@ bool has(const std::vector<std::string_view>& words, std::string_view word) {
   return words.empty() || std::find(words.begin(), words.end(), word) != words.end();
 }
 
-// Checks for options that would have no effect, or not the intended one. Returns an error message,
-// or "".
+// Checks for table options that would be ignored or would not work as the user intends. Returns an
+// error message, or "" if there is no such option.
 std::string conflict_of(const kernel::Table& table) {
   const std::string connector = option(table, "connector");
   if (const Status path = check_local(option(table, "path")); !path.ok()) {

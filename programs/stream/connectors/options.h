@@ -13,7 +13,8 @@ namespace quorate::stream {
 [[nodiscard]] std::string option(const kernel::Table& table, std::string_view name);
 // Fails if an option is unknown, missing or has an invalid value.
 [[nodiscard]] Status check_options(const kernel::Table& table);
-// Fails if the table's options do not allow its use as a sink (if `writes`) or else as a source.
+// Fails if the table's options do not allow the intended use: as a sink if `writes` is true, and as
+// a source if it is false.
 [[nodiscard]] Status check_use(const kernel::Table& table, bool writes);
 // Fails if the table has a sink option but is only read, or a source option but is only written.
 [[nodiscard]] Status check_directions(const kernel::Table& table, bool is_read, bool is_written);
@@ -39,7 +40,7 @@ namespace quorate::stream {
   return connector == "keys" || connector == "hash" || connector == "sorted_set";
 }
 
-// True if the rows of the table are in a cluster (cluster.h).
+// True if the table's rows are stored in a Quorate cluster, for example in a queue (cluster.h).
 [[nodiscard]] inline bool is_in_cluster(const kernel::Table& table) {
   const std::string connector = option(table, "connector");
   return has_named_rows(table) || connector == "queue" || connector == "stream";

@@ -151,7 +151,7 @@ struct Portion {
         reader.boolean(),
         reader.rest()};
     if (!reader.ok()) {
-      return Status(Code::kCorrupted, "the state of rotating files is damaged");
+      return Status(Code::kCorrupted, "the saved state of a rotating file sink is damaged");
     }
     return portion;
   }
@@ -180,8 +180,9 @@ class RotatingSink final : public Sink {
     return is_held_ || (rows_.size() < kStagedBytes && !is_due()) ? Status::success()
                                                                   : put_out(seal_portion(is_due()));
   }
-  // Completes the open file. With checkpoints, the last checkpoint has already written all rows to
-  // it. Repeating this after a crash is harmless, because the file is then marked as done.
+  // Writes any remaining rows and publishes the open file. In a job with checkpoints no rows
+  // remain, because the final checkpoint has written them. A published file is marked as done, so
+  // it is safe to call finish() again after a crash.
   Status finish() override { return put_out(seal_portion(has_rows())); }
 
   void hold() override { is_held_ = true; }
@@ -202,10 +203,9 @@ class RotatingSink final : public Sink {
     open_ = portion->file_after();
     const auto done = last_done(open_);
     RETURN_IF_ERROR(done);
-    // There are two cases in which the checkpoint's file cannot be continued, and a new one is
-    // started under a new writer ID. The file may already be published, because the input had ended
-    // or the checkpoint is an old savepoint. Or the script now has a different format or different
-    // columns; put_out() then publishes the old file as it is.
+    // Start a new file under a new writer ID if the checkpoint's file cannot be continued:
+    // - The file was published after the checkpoint, as when a job resumes from an old savepoint.
+    // - The script's format or columns have changed. put_out() then publishes the old file.
     if (*done >= open_.number || portion->layout != layout_) {
       open_ = OpenFile();
     }
@@ -215,8 +215,8 @@ class RotatingSink final : public Sink {
   Status put_out(std::string_view sealed) override {
     auto portion = Portion::read(sealed);
     RETURN_IF_ERROR(portion);
-    // The script has changed the format or the columns. A file cannot mix layouts, so end the old
-    // one.
+    // If the script's format or columns have changed since these rows were checkpointed, complete
+    // their file now. New rows cannot go into that file, because a file has only one layout.
     if (portion->layout != layout_) {
       portion->completes = portion->file.bytes + portion->rows.size() > 0;
     }
@@ -345,8 +345,9 @@ class RotatingSink final : public Sink {
     return Status::success();
   }
 
-  // Returns a name such as 20260101T100000Z-WRITER-000001. DuckDB may write several files for one
-  // partition (data_0, data_1, ...), and the later ones get a suffix.
+  // Returns the name of a published file, such as 20260101T100000Z-WRITER-000001. DuckDB may split
+  // a partition into several files, named data_0, data_1 and so on. `part` is that name, and is
+  // appended to the result unless it is data_0.
   [[nodiscard]] std::string name_of(const OpenFile& file, const std::string& part) const {
     const std::time_t seconds = file.begun / 1'000'000;
     std::tm time = {};
@@ -365,8 +366,8 @@ class RotatingSink final : public Sink {
   OpenFile open_;
   std::string rows_;  // rows that seal() has not yet moved into a checkpoint
   bool is_held_ = false;
-  // False until the first put_out(). That call runs even without rows, because it may have to
-  // finish publishing a file after a crash.
+  // True once put_out() has been called. put_out() normally returns early if it has nothing to
+  // write. The first call does not, because a crash may have left a file half published.
   bool has_put_ = false;
 };
 
@@ -388,8 +389,8 @@ Layout layout_of(const kernel::Table& table, const std::vector<kernel::Column>& 
     files.options += option(table, "header") == "false" ? ", HEADER false" : ", HEADER true";
   }
   if (const auto keys = partition_columns(table); keys.ok() && !keys->empty()) {
-    // Give unfinished files the extension "part", so that a consumer's pattern such as **/*.parquet
-    // does not match them while they are in the hidden directory.
+    // Partitioned files are first written to a hidden directory. Give them the extension "part"
+    // there, so that a consumer's pattern such as **/*.parquet does not match unfinished files.
     files.options += ", FILE_EXTENSION 'part', WRITE_PARTITION_COLUMNS true";
     files.options += ", PARTITION_BY (" + *keys + ")";
   }

@@ -5,12 +5,13 @@
 // The rows of each checkpoint first go to a hidden file, at the offset that the checkpoint records.
 // Eventually a checkpoint marks file number N as complete. Then, for a writer W:
 //
-//   1. .W-N.rows   becomes the directory .W-N.ready, with the files in their format
+//   1. .W-N.rows   is converted to output files (such as Parquet) in the directory .W-N.ready
 //   2. .W.done     is set to N. From here on, N is never written again
 //   3. .W-N.rows   is removed, and each file is renamed to its final path
 //
-// After a crash, the next process has the same checkpoint, and repeats either all steps or only the
-// last one. It never reads the published files, so consumers may move or delete them.
+// After a crash, the next process resumes from the same checkpoint. It repeats only step 3 if step
+// 2 had finished, and otherwise all steps. The sink never reads the published files, so consumers
+// may move or delete them.
 #pragma once
 
 #include <memory>

@@ -26,7 +26,8 @@ namespace {
 constexpr auto kLockedMax = std::chrono::seconds(10);
 constexpr auto kLockPause = std::chrono::milliseconds(5);
 
-// OwnerFile: the open, locked file that names the process allowed to write an output (FileGuard).
+// OwnerFile: a handle to an open and locked owner file. An owner file records which process may
+// write to a sink's output (see FileGuard).
 class OwnerFile {
  public:
   explicit OwnerFile(int descriptor) : descriptor_(descriptor) {}
@@ -140,7 +141,8 @@ Status put_at(int descriptor, const std::string& name, uint64_t place, std::stri
              : write_all(descriptor, name, text);
 }
 
-// Makes the column names unique, as JSON objects require: count_star(), count_star()_1.
+// Makes the column names unique, as JSON objects require. For example, a second column named
+// `total` becomes `total_1`.
 std::vector<kernel::Column> distinct(std::vector<kernel::Column> columns) {
   std::set<std::string> names;
   for (kernel::Column& column : columns) {
@@ -156,7 +158,7 @@ std::string sql_text(const kernel::Column& column) {
   return stream::quoted(column.name) + "::VARCHAR";
 }
 
-// Returns a query for the CSV line of each row.
+// Returns a SQL query that formats each row as a line of CSV.
 std::string csv_query(const std::vector<kernel::Column>& columns) {
   std::string list;
   for (const kernel::Column& column : columns) {
@@ -178,8 +180,8 @@ std::string csv_header(const std::vector<kernel::Column>& columns) {
   return line + "\n";
 }
 
-// Returns a cheap SQL condition that is true if the value may contain a non-finite number, or "" if
-// its type cannot.
+// Returns a cheap SQL condition that is true if the column's value may contain NaN or Infinity.
+// Returns "" if the column's type cannot hold such numbers.
 std::string may_be_infinite(const kernel::Column& column) {
   const std::string name = stream::quoted(column.name);
   if (column.type == "DOUBLE" || column.type == "FLOAT") {
@@ -191,10 +193,11 @@ std::string may_be_infinite(const kernel::Column& column) {
 }
 
 // Returns SQL that converts the value to valid JSON. DuckDB writes NaN and Infinity without quotes,
-// which JSON does not allow. If `condition` is true, the quotes are added in three steps. First, a
-// regular expression puts the marker chr(1) on both sides of these words. It skips string literals
-// by matching them whole, which leaves two adjacent markers after each. Second, these pairs are
-// removed. Third, the remaining markers become quotes.
+// which JSON does not allow. For rows that meet the SQL `condition`, the quotes are added:
+// 1. A regular expression puts the marker chr(1) on both sides of each NaN and Infinity. It also
+//    matches whole JSON strings, to protect their contents. That leaves two markers after a string.
+// 2. Pairs of adjacent markers are removed.
+// 3. The remaining markers become quotes.
 std::string valid_json(const std::string& value, const std::string& condition) {
   const std::string text = "to_json(" + value + ")::VARCHAR";
   const std::string marked = "regexp_replace(" + text +
@@ -236,7 +239,8 @@ class LineSink final : public Sink {
   void hold() override { is_held_ = true; }
   size_t held_bytes() const override { return text_.size(); }
 
-  // Format: the position of the text in the output, then the text.
+  // Removes the buffered text and returns it for a checkpoint. The result consists of the text's
+  // position in the output (a varint), followed by the text.
   Result<std::string> seal() override {
     std::string sealed;
     Writer writer(sealed);
@@ -461,7 +465,7 @@ Result<Output> open_output(const kernel::Table& table, bool is_resumed,
   }
   output.put = [file, descriptor, path, write](uint64_t place, std::string_view text) {
     RETURN_IF_ERROR(write([&] { return put_at(descriptor, path, place, text); }));
-    // The text must be durable now, because the next checkpoint no longer contains it.
+    // Sync now: once the next checkpoint replaces this one, lost text could not be written again.
     return ::fdatasync(descriptor) == 0 ? Status::success() : failed_at(path);
   };
   return output;

@@ -15,6 +15,15 @@
 
 namespace quorate::stream {
 
+// Attempt: one execution of a job by one process. The processes of earlier attempts may still be
+// running.
+struct Attempt {
+  std::string name = {};  // unique for each attempt
+
+  // Fails with kLeaseLost if another attempt has taken over the job.
+  std::function<Status()> check = {};
+};
+
 // FileGuard: fences earlier attempts of a job from a file on a shared disk.
 //
 // An attempt may be suspended, and wake up after another worker has taken over its job. It must not
@@ -24,21 +33,14 @@ namespace quorate::stream {
 //   out.json.owner   names the owner. A writer locks it, checks the name, writes, and unlocks
 //
 // The lock ensures that ownership cannot change between the check and the write.
-
-// Attempt: a process that runs a job. Earlier attempts of the same job may still be alive.
-struct Attempt {
-  std::string name = {};  // unique for each attempt
-                          // Fails with kLeaseLost if another attempt has taken over the job.
-  std::function<Status()> check = {};
-};
-
 class FileGuard {
  public:
-  // Makes this attempt the owner of the file, unless it has lost the job.
+  // Makes `attempt` the owner of the file. Fails if another attempt has taken over the job.
   [[nodiscard]] static Result<std::unique_ptr<FileGuard>> claim(const std::string& path,
                                                                 const Attempt& attempt);
 
-  // Runs the function if the file still belongs to this attempt.
+  // Calls `function`, which writes to the file, while holding the lock. Fails without calling it if
+  // this attempt no longer owns the file.
   [[nodiscard]] Status write(const std::function<Status()>& function) const;
 
  private:
@@ -58,14 +60,15 @@ struct Output {
   // harmless. An output that cannot seek leaves `put` unset, and may get its last rows twice after
   // a restart.
   std::function<Status(uint64_t, std::string_view)> put = {};
-  // Optional. Prepares the output for a later `put` with the same arguments. It is called before
-  // the checkpoint that contains the text is stored.
+  // Optional. Announces the position and text of a later call of `put`, so that the output can
+  // prepare for that write. Called before the checkpoint that contains the text is stored.
   std::function<Status(uint64_t, std::string_view)> reserve = {};
   // The position of the first write. An output that deduplicates rows by position, such as a queue,
   // sets a value that is unique to this process. If unset, writing starts at 0, or after the rows
   // of the restored checkpoint.
   std::optional<uint64_t> begin = {};
-  // Returns how far writing this text advances the output position. The default is its byte count.
+  // Returns the amount by which writing the given text advances the output position. If unset, the
+  // position advances by the size of the text in bytes.
   std::function<uint64_t(std::string_view)> count = {};
   // How long the output can deduplicate: if a checkpoint's rows are written again within this time,
   // they are ignored.
@@ -81,8 +84,9 @@ class Sink : public Operator {
   // Called at the end of input. Returns when all rows are written.
   [[nodiscard]] virtual Status finish() { return flush(); }
 
-  // ---- With checkpoints, the sink buffers its rows. They become part of the next checkpoint, and
-  // are written once it is complete. So each row appears exactly once, even after a crash.
+  // ---- Checkpoints: the sink buffers its rows, and saves them in the next checkpoint. It writes
+  // them only once that checkpoint is complete, so each row appears exactly once, even after a
+  // crash.
 
   // Makes the sink buffer its rows for seal(), so that flush() writes nothing. Call it before the
   // first row.
@@ -92,16 +96,17 @@ class Sink : public Operator {
   [[nodiscard]] virtual Result<std::string> seal() { return std::string(); }
   // Prepares the output for rows that seal() returned, before their checkpoint is stored.
   [[nodiscard]] virtual Status reserve(std::string_view) { return Status::success(); }
-  // Writes rows that seal() returned to the output, once their checkpoint is complete. It must be
-  // idempotent, because it is called again for the same rows after a restart.
+  // Writes a checkpoint's rows (the result of seal()) to the output, once the checkpoint is
+  // complete. This function must be idempotent, because it gets the same rows again after a
+  // restart.
   [[nodiscard]] virtual Status put_out(std::string_view) { return Status::success(); }
-  // Takes the rows of a checkpoint and the checkpoint's age. Returns false if the output no longer
-  // remembers whether it has received these rows, so that put_out() might duplicate them.
+  // Returns false if put_out() might duplicate a checkpoint's rows, because the output no longer
+  // remembers whether it has received them. The arguments are the rows and the checkpoint's age.
   [[nodiscard]] virtual Result<bool> can_deduplicate(std::string_view, kernel::Time) {
     return true;
   }
-  // Appends rows from a reader thread to this sink's buffer. The argument is the result of seal()
-  // on that thread's copy of the sink.
+  // Appends the rows of another sink to this sink's buffer. The argument is the result of the other
+  // sink's seal(). Used to merge the output of parallel reader threads, which each have a sink.
   [[nodiscard]] virtual Status absorb(std::string_view) { return Status::success(); }
   // Called when a job resumes, with what seal() returned for its checkpoint. The sink then
   // continues at the output position after those rows.
@@ -114,8 +119,9 @@ class Sink : public Operator {
   virtual void end_preview() {}
 };
 
-// Writes the rows of a restored checkpoint. If the checkpoint is too old for the sink to detect
-// duplicates, the table option `if_unconfirmed` decides: "write", "skip", or by default an error.
+// Writes the rows of a restored checkpoint. The checkpoint may be too old for the sink to tell
+// whether they were already written. The table option `if_unconfirmed` then selects what to do:
+// "write" risks duplicates, and "skip" risks losing the rows. Without the option, the call fails.
 [[nodiscard]] Status put_out_again(Sink& sink, std::string_view sealed, kernel::Time age,
                                    std::string_view if_unconfirmed);
 
@@ -160,8 +166,8 @@ struct SortedSet {
     kernel::Engine& engine, const std::vector<kernel::Column>& columns, bool csv, bool header,
     Output output);
 
-// Creates a sink that writes each row as a line with a JSON array: the name and the field_text() of
-// each column that is not NULL. A row without any such column is an error.
+// Creates a sink that writes each row as one line of JSON: [name, value, name, value, ...]. The
+// values come from field_text(). NULL columns are omitted, and a row of only NULLs is an error.
 [[nodiscard]] Result<std::unique_ptr<Sink>> make_field_sink(
     kernel::Engine& engine, const std::vector<kernel::Column>& columns, Output output);
 

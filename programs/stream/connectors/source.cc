@@ -46,9 +46,9 @@ class LineReader {
 
   // Returns the file offset of the next line. Fails for a pipe, which cannot be replayed.
   [[nodiscard]] Result<uint64_t> position() const;
-  // Returns the checksum of all bytes before position(), which detects a replaced file.
+  // Returns the checksum of all bytes before position(). It is used to detect a replaced file.
   [[nodiscard]] uint32_t checksum() const;
-  // Computes the checksum up to another position by reading the file. Fails if the file is shorter.
+  // Reads the file's first `position` bytes and returns their checksum. Fails if it has fewer.
   [[nodiscard]] Result<uint32_t> checksum_at(uint64_t position) const;
   [[nodiscard]] Status seek(uint64_t position, uint32_t checksum);
 
@@ -133,7 +133,7 @@ Status LineReader::fill() {
 Result<uint64_t> LineReader::position() const {
   if (end_ < 0) {
     return Status(Code::kInvalidArgument,
-                  name_ + " cannot be read again after a restart. Checkpoints need a file");
+                  name_ + " cannot be read again after a restart. To use checkpoints, read a file");
   }
   return static_cast<uint64_t>(end_) - (buffer_.size() - begin_);
 }

@@ -32,8 +32,8 @@ struct Partition {
 // Making: benchmark metrics of a source that generates its rows.
 struct Making {
   std::chrono::nanoseconds processor_time = {};
-  // The time from when a row was due until all operators had processed it, in nanoseconds. It is
-  // empty if the rate is unlimited.
+  // The time from a row's scheduled generation until all operators had processed the row, in
+  // nanoseconds. The histogram is empty if the generator's rate is unlimited.
   Histogram latencies = {};
 };
 
@@ -41,8 +41,8 @@ class Source {
  public:
   virtual ~Source() = default;
 
-  // Restricts the source to this share. Returns false if it cannot be split. Call it before
-  // resume().
+  // Makes the source read only the given share of its input. Returns false if the source cannot be
+  // split. Must be called before resume().
   [[nodiscard]] virtual bool divide(const Share&) { return false; }
 
   // Waits for rows and passes them to `visit` in one or more batches. A batch has the columns of
@@ -53,9 +53,9 @@ class Source {
   [[nodiscard]] virtual bool is_ready() const { return true; }
   // Returns true if the source may wait for input indefinitely.
   [[nodiscard]] virtual bool may_block() const { return false; }
-  // Returns the watermark of the source's slowest partition. The table's watermark never exceeds
-  // this value, and advances to it even without new rows. An unpartitioned source returns
-  // kEndOfTime, which means that there is no such limit.
+  // Returns the watermark of the source's slowest partition, which is the upper limit for the
+  // table's watermark. The table's watermark advances to this limit even if no new rows arrive. An
+  // unpartitioned source has no limit, and returns kEndOfTime.
   [[nodiscard]] virtual kernel::Time limit() const { return kernel::kEndOfTime; }
   // Returns true if the whole source has had no rows for a while. Its watermark is then ignored, so
   // that it does not keep the windows of other reader threads from closing.
@@ -78,12 +78,12 @@ class Source {
   // Returns the position of the next read(), for resume() in another process. Fails if the source
   // cannot be replayed.
   [[nodiscard]] virtual Result<std::string> position() const = 0;
-  // Restores a position. Call it before the first read(). If the checkpoint was taken with several
-  // reader threads, this is called with the position of each, and the source uses only the
-  // partitions that it now reads.
+  // Restores a position from a checkpoint. Must be called before the first read(). A checkpoint has
+  // one position per reader thread, and resume() is called once for each position. The source
+  // ignores the partitions that are not in its current share.
   [[nodiscard]] virtual Status resume(std::string_view position) = 0;
-  // Called when the checkpoint with this position is complete, so that earlier rows will not be
-  // read again.
+  // Notifies the source that the checkpoint with this position is complete. The job will never need
+  // the rows before this position again.
   [[nodiscard]] virtual Status release(std::string_view) { return Status::success(); }
 };
 

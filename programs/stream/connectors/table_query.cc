@@ -36,8 +36,9 @@ std::vector<bool> wanted_columns(const kernel::Engine& engine, const kernel::Tab
       names.insert(used[i] ? table.columns[i].name : "");
     }
   }
-  // If a query reads the skipped lines, parse all columns. Which lines are skipped then does not
-  // depend on the columns that other queries use.
+  // Input lines that cannot be parsed may be skipped, and a query can list those lines. If there is
+  // such a query, parse all columns, so that its result does not depend on which columns the other
+  // queries use.
   const bool wants_all = !engine.used_columns(kernel::skipped_table(table.name)).empty();
   std::vector<bool> wanted;
   for (const kernel::Column& column : read_table(table).columns) {
@@ -51,8 +52,8 @@ std::vector<bool> wanted_columns(const kernel::Engine& engine, const kernel::Tab
 
 namespace {
 
-// How a column is represented in the input: its type there, and the expression that converts it to
-// the column's type.
+// Describes how to read a column. `type` is the SQL type of the raw input field, and `value` is the
+// SQL expression that converts the field to the column's declared type.
 struct Form {
   std::string type;
   std::string value;
@@ -74,8 +75,8 @@ Form form_of(const kernel::Table& table, const kernel::Column& column, const std
   if (form == "us") {
     return {"BIGINT", "make_timestamp(" + value + "::BIGINT)" + cast};
   }
-  // Many programs write fractional seconds. A double is precise enough for the microseconds of such
-  // a time.
+  // Read seconds and milliseconds since the epoch as DOUBLE, because many programs write them with
+  // a fraction. A double still has microsecond precision at that magnitude.
   const std::string unit = form == "ms" ? "1000" : "1000000";
   return {"DOUBLE", "make_timestamp(round(" + value + "::DOUBLE * " + unit + ")::BIGINT)" + cast};
 }
@@ -91,9 +92,9 @@ bool has_word(const std::string& text, const std::string& word) {
   return at != std::string::npos;
 }
 
-// Wraps the expressions of computed columns so that they yield NULL for a deletion. A deletion may
-// carry only its key fields, so the expressions could fail on it. The exceptions are the columns
-// that the key may depend on, and an event time that is computed from the message's _timestamp.
+// Makes computed columns NULL in rows that represent a deletion. Such a row may have only its key
+// fields, so evaluating the expressions could fail. Two kinds of columns are still computed: those
+// that the key may need, and an event time derived from the message's _timestamp.
 kernel::Table sparing_deletions(kernel::Table table) {
   std::string needed;  // the expressions that the key may depend on
   for (size_t i = table.computed.size(); table.is_changing && i-- > 0;) {

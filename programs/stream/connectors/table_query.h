@@ -20,17 +20,19 @@ namespace quorate::stream {
 // Returns the columns with the types that they have in the input, where timestamps may be numbers.
 [[nodiscard]] std::vector<kernel::Column> read_columns(const kernel::Table& table);
 
-// Returns a query that computes the columns of read_table() from the expressions `values` over
-// `from`. An empty expression yields NULL.
+// Returns "SELECT <values> FROM <from>". `values` has one SQL expression for each column of
+// read_table(), which is converted to that column's type. An empty expression yields NULL.
 [[nodiscard]] std::string read_query(const kernel::Table& table,
                                      const std::vector<std::string>& values,
                                      const std::string& from);
-// Returns a query for all columns of the table, followed by the watermark. `from` has the columns
-// of read_table() and the message metadata. The arrival time is left NULL for Feed to fill in.
+// Returns a query that selects all columns of the table, followed by the watermark. Its input
+// `from` must have the columns of read_table() and the message metadata. The column for a row's
+// arrival time is NULL; the class Feed fills it in later.
 [[nodiscard]] std::string table_query(const kernel::Table& table, const std::string& from);
 
-// Returns the subquery by which a generator computes its rows from the option `values`. The counter
-// is the column n of `edge`, the input table of Engine::compile().
+// Returns the subquery that computes the rows of a generator source from the option `values`. The
+// expressions in that option can use the row counter `n`, a column of the input table `edge` (see
+// Engine::compile()).
 [[nodiscard]] std::string generated_rows(const kernel::Table& table);
 
 // Fails if an expression in the table's options is invalid. The error names the option.

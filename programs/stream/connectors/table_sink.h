@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// A sink that draws a table on a terminal. Final rows scroll by. Provisional rows are shown below
-// them, and are redrawn a few times per second.
+// A sink that draws a table on a terminal. Rows that can no longer change are printed once. Rows
+// that may still change are shown below them, and are redrawn a few times per second.
 #pragma once
 
 #include <memory>

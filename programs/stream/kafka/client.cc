@@ -44,7 +44,8 @@ Result<Settings> all_settings(const kernel::Table& table, rd_kafka_type_t type, 
   ours.emplace_back("bootstrap.servers", option(table, "brokers"));
   for (const auto& [name, value] : ours) {
     const auto given = std::ranges::find(*all, name, &Settings::value_type::first);
-    // A different group.id is no conflict: a sink always overrides it with its own consumer group.
+    // The user must not change a setting that the job needs (`ours`). The exception is group.id: a
+    // sink silently replaces the user's value with its own consumer group.
     if (given != all->end() && given->second != value && name != "group.id") {
       return Status(Code::kInvalidArgument, "table " + table.name + ": the Kafka setting " + name +
                                                 " cannot be changed, because the job sets it");
@@ -111,7 +112,7 @@ Status failure(const kernel::Table& table, rd_kafka_resp_err_t error, std::strin
       RD_KAFKA_RESP_ERR_MSG_SIZE_TOO_LARGE,
       RD_KAFKA_RESP_ERR_INVALID_RECORD,
   };
-  // A broker that has just started may not know its topics yet.
+  // These errors may be temporary: a broker that has just started may not know its topics yet.
   constexpr rd_kafka_resp_err_t kUnknown[] = {
       RD_KAFKA_RESP_ERR__UNKNOWN_TOPIC,
       RD_KAFKA_RESP_ERR__UNKNOWN_PARTITION,

@@ -33,11 +33,11 @@ using Offsets = std::unique_ptr<rd_kafka_topic_partition_list_t,
 // The timeout of calls that wait for a broker.
 inline constexpr int kTimeoutMillis = 30'000;
 
-// connect() creates a client. Its librdkafka properties come from the environment variable
-// QUORATE_KAFKA_SETTINGS, from the table option `settings` (which takes precedence), and from the
-// argument `settings`. The job's guarantees depend on the properties in the argument, so connect()
-// fails if the user has set one of them to a different value. A producer calls `on_delivery` from
-// rd_kafka_poll() with each delivery report.
+// connect() creates a client. The argument `settings` has the librdkafka properties that the job's
+// guarantees depend on. The user can add properties in the environment variable
+// QUORATE_KAFKA_SETTINGS and in the table option `settings`; the option overrides the variable.
+// connect() fails if a user's property conflicts with the argument. A producer calls `on_delivery`
+// from rd_kafka_poll() with each delivery report.
 using Settings = std::vector<std::pair<std::string, std::string>>;
 using OnDelivery = void (*)(rd_kafka_t*, const rd_kafka_message_t*, void*);
 [[nodiscard]] Result<Client> connect(const kernel::Table& table, rd_kafka_type_t type,

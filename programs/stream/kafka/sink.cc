@@ -43,8 +43,9 @@ class Transactions {
   // this object.
   Transactions(const kernel::Table& table, std::string id) : table_(table), id_(std::move(id)) {}
 
-  // Blocks until the part is committed, and retries while the brokers are unavailable. kUnavailable
-  // means that the outcome is unknown. REQUIRES: all earlier parts are committed.
+  // Blocks until the part is committed, and retries while the brokers are unavailable. If the
+  // retries are cut short, as by give_up(), the result may be kUnavailable: the part may or may not
+  // be committed. REQUIRES: all earlier parts are committed.
   [[nodiscard]] Status put(const Part& part);
 
   // Makes a running put() return soon, even if no broker responds. May be called from another
@@ -87,7 +88,8 @@ Offsets offsets_of(const kernel::Table& table, uint64_t offset) {
   return offsets;
 }
 
-// Removes the marker byte. The data() of the result is null for NULL.
+// Decodes a record's key or value. An empty input means NULL, and yields a view whose data() is
+// null. Any other input starts with a "not NULL" marker byte, which is removed.
 std::string_view unmarked(std::string_view marked) {
   return marked.empty() ? std::string_view() : marked.substr(1);
 }
@@ -206,8 +208,8 @@ constexpr size_t kGatheredBytesMax = 16 << 20;
 // least this long. Their default is a week.
 constexpr kernel::Time kOffsetRetentionMin = kernel::Time{3'600} * 1'000'000;
 
-// Returns a random transactional ID. Each process needs its own, because it counts its records from
-// zero and the committed count is stored under this ID.
+// Returns a random transactional ID. Kafka stores the count of committed records under this ID.
+// Each process counts from zero, so processes must not share an ID.
 std::string new_id(const kernel::Table& table) {
   std::random_device random;
   std::string id = "quorate-" + topic_of(table) + "-";
@@ -269,8 +271,9 @@ class KafkaSink final : public Sink {
   void hold() override { is_held_ = true; }
   size_t held_bytes() const override { return records_.size(); }
 
-  // Waits for the previous checkpoint's transaction to commit first. Once the new checkpoint has
-  // replaced that checkpoint, its rows could not be recovered after a crash.
+  // Returns the buffered rows for a new checkpoint. First waits until Kafka has committed the
+  // previous checkpoint's rows. The new checkpoint replaces the previous one, so those older rows
+  // could not be resent after a crash.
   Result<std::string> seal() override {
     RETURN_IF_ERROR(await_send());
     std::string sealed;
@@ -381,7 +384,7 @@ class AtLeastOnceSink final : public Sink {
   }
 
  private:
-  // Idempotence keeps the messages in order when they are retried.
+  // Creates the producer. "enable.idempotence" keeps the messages in order when they are retried.
   Status open() {
     auto producer =
         kafka::connect(table_, RD_KAFKA_PRODUCER, {{"enable.idempotence", "true"}},

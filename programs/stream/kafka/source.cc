@@ -22,8 +22,8 @@ namespace {
 using kernel::Time;
 using Clock = std::chrono::steady_clock;
 
-// The maximum wait for a message in read(). It is short, so that the job keeps taking checkpoints
-// while the topic is idle.
+// The maximum wait for a message in read(). The wait blocks the job's thread, so it must be short,
+// or an idle topic would delay checkpoints.
 constexpr int kWaitMillis = 20;
 // The timeout for requests that block the job's thread.
 constexpr int kAnswerMillis = 200;
@@ -123,7 +123,7 @@ class KafkaSource final : public Source {
     uint32_t idle = kIdleSeconds;
     if (const std::string text = option(table_, "idle"); !text.empty() && !read_whole(text, idle)) {
       return Status(Code::kInvalidArgument,
-                    "table " + table_.name + ": the option idle must be a number of seconds");
+                    "table " + table_.name + ": the option 'idle' must be a number of seconds");
     }
     idle_ = std::chrono::seconds(idle);
     is_bounded_ = option(table_, "stop") == "latest";
@@ -168,7 +168,7 @@ class KafkaSource final : public Source {
     return true;
   }
 
-  // Consumption only starts with the first read(), so the source counts as ready until then.
+  // Before the first read(), the source always reports ready, because only read() starts fetching.
   bool is_ready() const override { return !decoder_ || rd_kafka_queue_length(queue_.get()) > 0; }
   bool is_idle() const override {
     return std::none_of(partitions_.begin(), partitions_.end(), [this](const auto& one) {
@@ -232,7 +232,8 @@ class KafkaSource final : public Source {
     return bytes;
   }
 
-  // Partitions that are missing from the position are new, and are read from the beginning.
+  // Continues from the offsets that a checkpoint has saved in `position`. A partition without a
+  // saved offset is new, and is read from the beginning.
   Status resume(std::string_view position) override {
     if (!std::exchange(is_resumed_, true)) {
       for (auto& [id, partition] : partitions_) {
@@ -282,7 +283,8 @@ class KafkaSource final : public Source {
     return partition.is_at_end && answered_at_ - std::max(partition.since, failed_at_) > idle_;
   }
 
-  // Starts lazily, because the used columns are only known once all queries are planned.
+  // Creates the decoder and starts fetching. This is postponed until the first read(), because the
+  // columns to decode are known only after all queries have been planned.
   Status start() {
     if (decoder_) {
       return Status::success();
@@ -369,9 +371,9 @@ class KafkaSource final : public Source {
                : Result<int64_t>(failure(table_, error, rd_kafka_err2str(error)));
   }
 
-  // Probes the brokers, since a partition only counts as idle while they respond. During an outage,
-  // messages are merely delayed, and the watermark must not advance without them. A background
-  // thread probes one partition at a time.
+  // Checks whether the brokers are reachable, to distinguish an idle partition from an outage.
+  // During an outage, the watermark must not advance, because messages are only delayed. A
+  // background thread probes one partition at a time.
   void ask_about_silence() {
     const Clock::time_point now = Clock::now();
     if (answer_.valid() && answer_.wait_for(std::chrono::seconds(0)) == std::future_status::ready) {
@@ -423,8 +425,8 @@ class KafkaSource final : public Source {
     }
     partition.since = Clock::now();
     partition.is_at_end = false;
-    // Skip the first message, which yields no row. Either it is past the stop offset, or it is a
-    // tombstone and the table is not a changelog.
+    // If nothing was collected, the first message yields no row and is skipped. That happens past
+    // the stop offset, and for a tombstone in a table that is not a changelog.
     if (lines_.empty()) {
       partition.next = std::max(partition.next, first.offset + 1);
       return 1;
@@ -445,7 +447,7 @@ class KafkaSource final : public Source {
   Status on_error(const rd_kafka_message_t& message, Progress& partition) const {
     switch (message.err) {
       case RD_KAFKA_RESP_ERR__PARTITION_EOF:
-        // Transaction markers may follow the last message, and they take up offsets too.
+        // Advance to the end offset, past any transaction markers that follow the last message.
         partition.next = std::max(partition.next, message.offset);
         partition.is_at_end = true;
         return Status::success();

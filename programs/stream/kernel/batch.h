@@ -56,7 +56,7 @@ class TextRows {
   explicit TextRows(size_t columns);
   ~TextRows();
 
-  // The text must outlive the use of the batch.
+  // `text` must stay valid for as long as the batch is in use.
   void set(size_t column, size_t row, std::string_view text);
   void set_null(size_t column, size_t row);
   // Returns the first `rows` rows. REQUIRES: every column of these rows has been set.
@@ -82,10 +82,10 @@ class ValueRows {
   void clear();
   // Returns the array of a column, which has room for kBatchRowsMax values.
   [[nodiscard]] void* values(size_t column) const;
-  // The text must outlive the use of the batch.
+  // `text` must stay valid for as long as the batch is in use.
   void set_text(size_t column, size_t row, std::string_view text);
   void set_null(size_t column, size_t row);
-  // Reverts set_null().
+  // Marks the value as not NULL, which undoes set_null().
   void set_valid(size_t column, size_t row);
   [[nodiscard]] Batch batch(size_t rows);
 
@@ -112,8 +112,8 @@ struct Shape {
     kList,    // a LIST or ARRAY: parts[0] describes its elements
     kMap,     // a MAP: parts[0] describes its values; any key is allowed
   };
-  // Exact classifies the types for which a cast can silently change a value, such as 1.6 to 2, so
-  // that the input needs an extra check. kNumber is an integer or a decimal.
+  // A cast to some types can silently change a value, such as 1.6 to 2, so their input needs an
+  // extra check. Exact selects that check. kNumber covers integers and decimals.
   enum class Exact : uint8_t { kNone, kNumber, kFloating, kBoolean, kDate, kText };
   Kind kind = Kind::kValue;
   Exact exact = Exact::kNone;

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Format: the number of chunks, then each chunk as DuckDB serializes it. DuckDB can also serialize
-// a whole collection, but does so value by value, which is slow.
+// Rows are serialized as the number of chunks, followed by each chunk in DuckDB's format. DuckDB's
+// serializer for a whole ColumnDataCollection is not used: it works value by value, which is slow.
 #include "programs/stream/kernel/bytes.h"
 
 #include <algorithm>

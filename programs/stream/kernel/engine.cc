@@ -39,8 +39,9 @@ namespace quorate::stream::kernel {
 // DuckDB evaluated them inside each query, they could not serve as the table's event time.
 void take_declaration(duckdb::ClientContext& context, duckdb::CreateTableInfo& info, Table& table);
 
-// Adds the hidden column kDeleted to a changing table, and parses the options that name a column or
-// a duration. REQUIRES: `table.columns` has been filled from the catalogue.
+// Parses the table options that name a column or a duration. If the table receives updates and
+// deletions, also adds the hidden column kDeleted. REQUIRES: `table.columns` has been filled from
+// the catalogue.
 void complete_declaration(duckdb::ClientContext& context, Table& table);
 
 namespace {
@@ -79,8 +80,8 @@ void take_key(duckdb::CreateTableInfo& info, Table& table) {
             : key.GetColumnNames();
     for (const duckdb::Identifier& name : names) {
       if (!info.columns.ColumnExists(name)) {
-        throw duckdb::BinderException("table %s has no column %s, which its PRIMARY KEY names",
-                                      table.name, name.GetIdentifierName());
+        throw duckdb::BinderException("table %s has no column %s for its PRIMARY KEY", table.name,
+                                      name.GetIdentifierName());
       }
       table.key.push_back(info.columns.GetColumn(name).Name().GetIdentifierName());
     }
@@ -151,7 +152,7 @@ duckdb::LogicalType type_of_last(duckdb::ClientContext& context, const duckdb::C
   });
   if (!unrepeatable.empty()) {
     throw duckdb::BinderException(
-        "its value must depend only on the row. For the time at which a row is read, write "
+        "a computed value must depend only on the row. For the time at which a row is read, write "
         "AS (_arrival)");
   }
   return type;
@@ -171,7 +172,8 @@ duckdb::LogicalType take_computed(duckdb::ClientContext& context, const duckdb::
     if (!table.arrival.empty() ||
         !(type.empty() || duckdb::StringUtil::CIEquals(type, "TIMESTAMP") ||
           duckdb::StringUtil::CIEquals(type, "\"TIMESTAMP\""))) {
-      throw duckdb::BinderException("only one column can be _arrival, and its type is TIMESTAMP");
+      throw duckdb::BinderException(
+          "only one column can be defined AS (_arrival), and its type must be TIMESTAMP");
     }
     table.arrival = name;
     return duckdb::LogicalType::TIMESTAMP;
@@ -223,7 +225,7 @@ std::string event_time_of(duckdb::ClientContext& context, const Table& table) {
   return found->name;
 }
 
-// Parses an option that is a duration, in microseconds. Returns 0 if the option is not set.
+// Parses a duration option such as '1 hour', and returns microseconds, or 0 if it is not set.
 Time option_length(const Table& table, const std::string& option, bool is_event_time) {
   const auto found = table.options.find(option);
   if (found == table.options.end()) {
@@ -449,8 +451,8 @@ std::string exact_cast(const std::string& value, const duckdb::LogicalType& type
 }
 
 // PlanCheck: an optimizer hook that inspects the plan of each statement that DuckDB is about to
-// run. Planning the statement separately would open its files twice, and a pipe can only be read
-// once.
+// run. Without the hook, we would have to plan the statement a second time to see its plan. That
+// would open its input files twice, but a pipe can only be read once.
 struct PlanCheck final : duckdb::OptimizerExtensionInfo {
   using Check = std::function<void(const duckdb::LogicalOperator&)>;
   explicit PlanCheck(Check function) : check(std::move(function)) {}
@@ -511,8 +513,8 @@ struct Engine::Body {
   std::string optimizers_off;
   std::map<std::string, Table> tables;
   std::map<std::string, std::vector<bool>> used;
-  // The streams, and the tables that queries read. Plans point to these catalogue entries, so they
-  // must not be dropped or replaced.
+  // The catalogue entries of all streams, and of every ordinary table that a query reads. Plans
+  // point to these entries, so the script must not drop or replace the tables.
   std::map<const duckdb::CatalogEntry*, duckdb::QualifiedName> kept;
   // Set while execute() runs a statement directly in DuckDB. Such a statement must not use a
   // stream.
@@ -537,8 +539,8 @@ Result<std::unique_ptr<Engine>> Engine::open() {
   std::unique_ptr<Body> body;
   RETURN_IF_ERROR(guarded([&] {
     body = std::make_unique<Body>();
-    // A job gets one thread. With more, DuckDB could also return rows in a different order each
-    // time.
+    // Limit DuckDB to one thread per job. With several threads, the order of rows could differ from
+    // run to run.
     run(body->connection, "SET threads = 1");
     run(body->connection, "SET TimeZone = 'UTC'");
     run(body->connection, "SET autoinstall_known_extensions = false");
@@ -573,8 +575,8 @@ duckdb::unique_ptr<duckdb::LogicalOperator> Engine::Body::plan(
       inline_ctes(*planner.plan);
       duckdb::Optimizer optimizer(*planner.binder, *connection.context);
       plan = optimizer.Optimize(std::move(planner.plan));
-      // Mark CTEs for inlining again, because the optimizer may have added one. It does that when
-      // mode() is used together with other aggregates.
+      // Mark CTEs for inlining again. The optimizer adds a new CTE if the query uses mode()
+      // together with other aggregates.
       inline_ctes(*plan);
       plan = duckdb::CTEInlining(optimizer).Optimize(std::move(plan));
       plan->ResolveOperatorTypes();
@@ -591,7 +593,8 @@ duckdb::unique_ptr<duckdb::LogicalOperator> Engine::Body::plan(
   return plan;
 }
 
-// Fills in the id, columns and shapes of `table` from the catalogue.
+// Finds `table` by name in DuckDB's catalogue, and fills in its id, its columns and the JSON
+// structure (Shape) of each column.
 const duckdb::CatalogEntry& Engine::Body::look_up(Table& table) {
   const duckdb::TableCatalogEntry* entry = nullptr;
   connection.context->RunFunctionInTransaction([&] {
@@ -611,7 +614,7 @@ const duckdb::CatalogEntry& Engine::Body::look_up(Table& table) {
 // Creates the table T_late or T_skipped, which receives the late rows or skipped lines of a stream
 // T. `definition` is the text that follows the name in CREATE TABLE.
 void Engine::Body::add_companion(const std::string& name, const std::string& definition) {
-  // After CREATE OR REPLACE of the stream T, this table already exists and is replaced too.
+  // If CREATE OR REPLACE has replaced a stream T, replace its old T_late or T_skipped table too.
   const auto known = tables.find(name);
   const bool replaces = known != tables.end() && known->second.is_companion;
   run(connection, std::string(replaces ? "CREATE OR REPLACE" : "CREATE") + " TABLE " +
@@ -837,7 +840,8 @@ const Table* Engine::Body::stream_in(const duckdb::LogicalOperator& plan) const 
 }
 
 // Rejects the use of a stream in a statement that DuckDB executes immediately, before the job
-// starts. Such a statement would see the stream as empty, and its writes to it would be lost.
+// starts. Such a statement would see the stream as empty, and rows written to the stream would be
+// lost.
 void Engine::Body::check_ordinary(const duckdb::LogicalOperator& plan) const {
   if (const Table* const stream = is_ordinary ? stream_in(plan) : nullptr; stream != nullptr) {
     throw duckdb::BinderException(
@@ -1075,8 +1079,8 @@ Result<std::vector<Statement>> Engine::read(std::string_view name, std::string_v
       if (body_->is_blind) {
         break;
       }
-      // Hide the statement's text from DuckDB. Otherwise it would quote the line in error messages
-      // and drop the position.
+      // Hide the statement's text from DuckDB. If DuckDB has the text, its errors quote the failing
+      // line instead of reporting the error's position.
       const bool is_view = is_materialized_view(*statement);
       const std::string own = std::exchange(statement->query, {});
       if (duckdb::QueryNode* const query = query_in(*statement)) {
@@ -1131,8 +1135,8 @@ std::vector<Node> Engine::Body::plan_connector(const std::vector<Column>& column
     list += (list.empty() ? "" : ", ") + duckdb::SQLIdentifier::ToString(column.name) + " " +
             column.type;
   }
-  // The script may have a table of the same name. The temporary table shadows it until it is
-  // dropped below.
+  // If the script has a table of the same name, this temporary table shadows the script's table
+  // until forget() runs.
   run(connection, "CREATE TEMP TABLE " + table.name + "(" + list + ")");
   const auto forget = [&] { run(connection, "DROP TABLE temp." + table.name); };
   std::vector<Node> nodes;

@@ -69,15 +69,15 @@ struct Table {
 // Each table T with an event time has a companion table T_late, which receives the rows of T that
 // arrived after their window had closed.
 [[nodiscard]] inline std::string late_table(const std::string& table) { return table + "_late"; }
-// With on_error = 'skip', T_skipped receives unparsable lines. Its columns are place, line and
-// error.
+// A table T with on_error = 'skip' has a companion table T_skipped, which receives the unparsable
+// input lines. T_skipped has the columns `place`, `line` and `error`.
 [[nodiscard]] inline std::string skipped_table(const std::string& table) {
   return table + "_skipped";
 }
 
-// Returns a pseudo table name that serves as a flag between the planner and the decoder. The
-// planner marks this name as used if a temporal join reads `table`. The decoder then gives each
-// deletion its own timestamp, which such a join needs.
+// Returns a pseudo table name by which the planner tells the decoder that a temporal join reads
+// `table`: in that case, Engine::used_columns() of this name is not empty. The decoder then gives
+// each deletion its own timestamp, which such a join needs.
 [[nodiscard]] inline std::string versions_table(const std::string& table) {
   return table + " versions";
 }
@@ -124,10 +124,11 @@ class Engine {
   // Makes read() translate each query to the SQL of Apache Flink too, and fail if that is
   // impossible.
   void translate_for_flink();
-  // Returns true if validation mode has stopped checking, so that read() has left statements out.
+  // Returns true if read() has skipped statements in validation mode, because the script depends on
+  // the machine that will run it (see only_check()).
   [[nodiscard]] bool has_stopped_checking() const;
   // Enables Python functions and get_key(). Call it before read(). `outside` must outlive all
-  // programs of this engine.
+  // queries that this engine compiles.
   [[nodiscard]] Status connect(Outside& outside);
   // Limits the total state of all queries. A query that exceeds the limit fails.
   [[nodiscard]] Status limit_memory(uint64_t bytes);

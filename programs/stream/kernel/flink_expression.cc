@@ -70,7 +70,7 @@ constexpr FlinkFunction kFlinkFunctions[] = {
 // scale.
 constexpr uint8_t kFlinkScaleMax = 6;
 
-// Classifies a type: i is an integer of up to 64 bits, and n is a DECIMAL or a HUGEINT.
+// Returns the letter that stands for `type` in signatures such as FlinkFunction::overloads.
 char letter_of(const duckdb::LogicalType& type) {
   using enum duckdb::LogicalTypeId;
   switch (type.id()) {
@@ -117,10 +117,11 @@ bool may_overflow(const duckdb::LogicalType& result) {
   return width == 18 || width == 38;
 }
 
-// Returns Flink SQL that casts `value` to `type` and fails the job on overflow. Flink's own CAST
-// would return NULL. To detect an overflow, `estimate` (SQL for the same number as a DOUBLE) is
-// compared with the smallest value that does not fit. For DECIMAL(3, 1) that is 99.95, which rounds
-// to 100.0. This limit is lowered slightly, because a DOUBLE is not exact.
+// Returns Flink SQL that casts `value` to `type` and fails the job on overflow, where Flink's own
+// CAST would return NULL. `estimate` is SQL that computes the same number as a DOUBLE.
+//
+// The SQL compares `estimate` with the smallest number that overflows. For DECIMAL(3, 1), this
+// limit is 99.95, which rounds to 100.0. The limit is lowered slightly, as a DOUBLE is not exact.
 std::string checked_decimal(const std::string& value, const std::string& estimate,
                             const duckdb::LogicalType& type) {
   const int scale = type.IsIntegral() ? 0 : duckdb::DecimalType::GetScale(type);

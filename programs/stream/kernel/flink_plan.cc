@@ -23,13 +23,13 @@ constexpr Time kFlinkSlidesMax = 60;
 // The maximum number of rows in an ordinary (non-stream) table. Its rows are inlined into the SQL
 // as constants, and Flink's planner is very slow if there are many.
 constexpr size_t kFlinkFixedRowsMax = 32;
-// The maximum number of rows with the same join key in such a table. The join becomes a UNION ALL
-// with one branch per possible match.
+// The maximum number of rows with the same join key in an ordinary (non-stream) table. The join
+// becomes a UNION ALL with one branch per possible match.
 constexpr size_t kFlinkMatchesMax = 16;
 // The limit for a top-n query that should number its rows without dropping any.
 constexpr int64_t kFlinkAllRows = INT32_MAX;
-// Flink's SUM silently restarts after an overflow. To prevent overflows, each summed value must
-// leave this many digits of the sum's type unused. A larger value fails the job.
+// The number of digits that a 38-digit sum reserves as headroom, because Flink's SUM does not
+// report an overflow. The job fails if a summed value has more than 38 - kFlinkRowDigits digits.
 constexpr int kFlinkRowDigits = 12;
 
 size_t index_in(const FlinkFields& fields, const duckdb::ColumnBinding& column) {
@@ -67,7 +67,8 @@ FlinkField field_in(FlinkRelation& rows, const duckdb::Expression& expression) {
   return rows.fields[index];
 }
 
-// Replaces a DOUBLE field by one that Flink can sort and group. Returns the index.
+// If the field at `index` is a DOUBLE, normalizes it with flink_comparable(), so that Flink sorts
+// and groups it correctly. Returns `index`.
 size_t make_comparable(FlinkRelation& rows, size_t index) {
   if (rows.fields[index].type == "DOUBLE" && !rows.fields[index].is_comparable) {
     rows.flush();
@@ -188,7 +189,7 @@ FlinkRelation::Call call_in(FlinkRelation& rows, const FlinkAggregate& call) {
           flink_type_of(call.result)};
 }
 
-// Translates string_agg() without an order, whose values may therefore be joined in any order.
+// Translates string_agg(). ORDER BY is not supported, so values are concatenated in any order.
 FlinkRelation::Call concatenation_in(FlinkRelation& rows,
                                      const duckdb::BoundAggregateExpression& call) {
   const FlinkExpressions& arguments = call.GetChildren();
@@ -205,9 +206,9 @@ FlinkRelation::Call concatenation_in(FlinkRelation& rows,
           ", " + flink_string(separator->ToString())};
 }
 
-// Returns the SQL for the frame of a window function, after moving both of its ends forward by
-// `shift` rows. Returns "" if the frame is unsupported: it must end at the current row after the
-// move.
+// Returns the SQL for the frame of a window function, such as "ROWS 3 PRECEDING". Both ends of the
+// frame are first moved `shift` rows later, because a frame in Flink must end at the current row.
+// Returns "" if Flink cannot express the resulting frame.
 std::string frame_of(const duckdb::BoundWindowExpression& call, int64_t shift) {
   using enum duckdb::WindowBoundary;
   const bool is_of_rows = call.WindowEnd() == CURRENT_ROW_ROWS || shift > 0;
@@ -291,7 +292,7 @@ class FlinkOver {
         partitions_(keys_in(rows, call.Partitions())),
         orders_(orders_in(rows, call.OrderBy())) {}
 
-  // Rows whose rank is above `rank_max` may be dropped.
+  // Appends the window function's fields. Rows whose rank is above `rank_max` may be dropped.
   void add(int64_t rank_max) {
     using enum duckdb::ExpressionType;
     const duckdb::ExpressionType type = call_.GetExpressionType();
@@ -377,8 +378,9 @@ class FlinkOver {
                     value.type);
   }
 
-  // Like earlier(), but for any sort order. It numbers the rows, and self-joins them on row numbers
-  // that are `distance` apart. The value is added as the last sort key, so that both sides of the
+  // Emulates lag() and lead(): returns SQL that reads `value` from the row `distance` rows earlier
+  // (later, if negative). Unlike earlier(), this works for any sort order: it numbers the rows and
+  // self-joins them by row number. `value` is added as the last sort key, so that both sides of the
   // join number tied rows consistently.
   std::string join_neighbour(const FlinkField& value, int64_t distance) {
     rows_.flush();
@@ -405,8 +407,8 @@ class FlinkOver {
         call_in(rows_, {call_.AggregateFunction()->GetName().GetIdentifierName(),
                         call_.GetChildren(), call_.Filter().get(), call_.GetReturnType(), false,
                         call_.WindowStart() != UNBOUNDED_PRECEDING});
-    // A frame that ends at "n PRECEDING" is emulated: it is moved forward by n rows to end at the
-    // current row, and aggregates the values from n rows earlier.
+    // In Flink, a frame must end at the current row. To emulate an end at "n PRECEDING", move the
+    // frame forward by n rows, and let each row contribute the value from n rows earlier.
     const int64_t shift =
         call_.WindowEnd() == EXPR_PRECEDING_ROWS ? count_in(*call_.EndExpr()).value_or(0) : 0;
     const std::string frame = frame_of(call_, shift);
@@ -486,12 +488,14 @@ class FlinkPlanner {
   FlinkRelation join(duckdb::LogicalOperator& clause);
   FlinkRelation as_of_join(duckdb::LogicalComparisonJoin& clause);
   [[nodiscard]] bool is_fixed(const duckdb::LogicalOperator& clause) const;
-  // Returns the names of the streams that the clause reads, such as "a and b". Unlike the clause's
-  // address, this text is the same for all copies that DuckDB makes of a view or a CTE.
+  // Returns the names of the streams that the clause reads, such as "a and b". DuckDB may copy the
+  // clauses of a view or a CTE. This text is the same for all such copies, whereas a pointer to the
+  // clause is not.
   [[nodiscard]] std::string sources_of(const duckdb::LogicalOperator& clause) const;
   // Returns the nearest ancestor of the current clause that is not a projection, or null.
   [[nodiscard]] const duckdb::LogicalOperator* consumer() const;
-  // Runs a clause that reads no stream. Each result row has the clause's columns, then the `keys`.
+  // Lets DuckDB execute the subplan `clause`, which must not read a stream. Each result row has the
+  // columns of `clause`, followed by the values of the expressions `keys`.
   FlinkTable evaluate(duckdb::LogicalOperator& clause, FlinkExpressions keys);
   FlinkRelation values(duckdb::LogicalOperator& clause);
   FlinkRelation look_up(duckdb::LogicalOperator& clause, size_t side);
@@ -629,7 +633,9 @@ FlinkRelation FlinkPlanner::project(duckdb::LogicalOperator& clause) {
         const FlinkField key = key_in(rows, session->key);
         const FlinkField event = field_in(rows, session->time);
         if (event.rowtime.empty() || event.offset != 0 || session->gap % kFlinkTimeUnit != 0) {
-          refuse_for_flink("a session over rows that an earlier step has held back");
+          refuse_for_flink(session->gap % kFlinkTimeUnit != 0
+                               ? "a session gap that is not a whole number of milliseconds"
+                               : "a session over rows that an earlier operator has buffered");
         }
         rows.require_millis(event);
         rows.add_window(event, session->gap, 0, &key);
@@ -650,8 +656,8 @@ FlinkRelation FlinkPlanner::project(duckdb::LogicalOperator& clause) {
   return rows;
 }
 
-// Translates an UNNEST. Only two forms are supported: the one that hop() expands to, and unnest([a,
-// b, ...]) with an explicit list.
+// Translates an UNNEST. Only two forms are supported: unnest([a, b, ...]) with an explicit list,
+// and the UNNEST that the sliding window function hop() expands to.
 FlinkRelation FlinkPlanner::unnest(duckdb::LogicalOperator& clause) {
   FlinkRelation rows = input_of(clause);
   const duckdb::Expression& list =
@@ -681,7 +687,7 @@ FlinkRelation FlinkPlanner::unnest(duckdb::LogicalOperator& clause) {
   }
   if (values.empty()) {
     refuse_for_flink(
-        hop ? "this many overlapping windows over rows that an earlier step has held back"
+        hop ? "this many overlapping windows over rows that an earlier operator has buffered"
             : "unnest() of " + list.ToString());
   }
   std::vector<FlinkRelation> copies(values.size(), rows);
@@ -752,7 +758,7 @@ FlinkRelation FlinkPlanner::distinct(duckdb::LogicalDistinct& clause) {
   } else if (!rows.is_updating() && std::ranges::none_of(keys, &FlinkField::is_bound)) {
     rows.keep_any(keys);
   } else {
-    refuse_for_flink("DISTINCT ON without ORDER BY over windows or rows that change");
+    refuse_for_flink("DISTINCT ON without ORDER BY, if its input is windowed or has updates");
   }
   if (!is_whole &&
       (!clause.order_by || may_tie(clause, clause.distinct_targets, clause.order_by->orders))) {
@@ -849,7 +855,8 @@ FlinkRelation FlinkPlanner::limit(duckdb::LogicalLimit& clause) {
   return rows;
 }
 
-// EXCEPT and INTERSECT group the rows of both inputs, and check which inputs each group has.
+// Translates UNION, EXCEPT and INTERSECT. For EXCEPT and INTERSECT, each row is tagged with the
+// number of its input, and equal rows are grouped. The tags show which inputs contain the row.
 FlinkRelation FlinkPlanner::set_operation(duckdb::LogicalSetOperation& clause) {
   const bool is_union = clause.type == duckdb::LogicalOperatorType::LOGICAL_UNION;
   if (!is_union && (clause.setop_all || clause.children.size() != 2)) {
@@ -865,8 +872,8 @@ FlinkRelation FlinkPlanner::set_operation(duckdb::LogicalSetOperation& clause) {
   rows.fields.pop_back();
   const size_t count = rows.fields.size();
   for (size_t i = 0; i < count && !clause.setop_all; ++i) {
-    // Check for a collation here: set operations are the only clauses to which DuckDB's binder has
-    // not applied collations yet.
+    // Reject columns with a collation. Set operations need their own check, because DuckDB's binder
+    // applies collations to all other clauses, but not to these.
     duckdb::unique_ptr<duckdb::Expression> key = constant(duckdb::Value(clause.types[i]));
     if (duckdb::ExpressionBinder::PushCollation(*connection_.context, key, clause.types[i])) {
       refuse_for_flink("a collation in " + clause.GetName());
@@ -889,8 +896,8 @@ bool asks_existence(duckdb::JoinType type) {
   return type == MARK || type == SEMI || type == ANTI;
 }
 
-// Returns the values of the outer query that a correlated subquery refers to. Deduplicating them
-// can be skipped only if the query just tests whether the subquery has a row, as EXISTS does.
+// Returns the values of the outer query that a correlated subquery refers to. Duplicates are
+// removed, unless they cannot affect the result, as in a simple EXISTS.
 FlinkRelation FlinkPlanner::outer_values() {
   using enum duckdb::LogicalOperatorType;
   FlinkRelation rows = outer_.back();
@@ -972,9 +979,9 @@ FlinkRelation::Join conditions_of(duckdb::LogicalOperator& clause, FlinkRelation
   return join;
 }
 
-// Translates a join that only tests whether a match exists, by joining the left rows with the
-// distinct right keys. DuckDB's MARK join appends the outcome as a BOOLEAN column. SEMI and ANTI
-// joins filter by it.
+// Translates a join that only tests whether each left row has a match. The left rows are joined
+// with the distinct right keys. A SEMI join keeps the rows with a match, and an ANTI join keeps the
+// others. DuckDB's MARK join keeps all rows, and appends the test's result as a BOOLEAN column.
 void join_existing(duckdb::JoinType type, FlinkRelation& left, FlinkRelation right,
                    FlinkRelation::Join join) {
   if (join.condition || join.keys.empty()) {
@@ -1097,7 +1104,7 @@ FlinkTable FlinkPlanner::evaluate(duckdb::LogicalOperator& clause, FlinkExpressi
   result->ThrowIfError();
   if (result->RowCount() > kFlinkFixedRowsMax) {
     refuse_for_flink("a fixed table with more than " + std::to_string(kFlinkFixedRowsMax) +
-                     " rows. Read it with the connector file");
+                     " rows. Read it from a file (connector = 'file')");
   }
   const auto rows = result->Collection().GetRows();
   for (size_t row = 0; row < rows.size(); ++row) {
@@ -1123,8 +1130,8 @@ FlinkRelation FlinkPlanner::values(duckdb::LogicalOperator& clause) {
   return rows;
 }
 
-// Returns all conditions of a join as one expression. Also collects the equi-join keys of the given
-// side.
+// Returns all conditions of a join as one expression. Appends the equi-join keys of one input to
+// `keys`: those of the left input if `side` is 0, otherwise those of the right input.
 duckdb::unique_ptr<duckdb::Expression> condition_of(const duckdb::LogicalOperator& join,
                                                     size_t side, FlinkExpressions& keys) {
   if (join.type == duckdb::LogicalOperatorType::LOGICAL_ANY_JOIN) {
@@ -1144,9 +1151,9 @@ duckdb::unique_ptr<duckdb::Expression> condition_of(const duckdb::LogicalOperato
                      : duckdb::JoinCondition::CreateExpression(std::move(all));
 }
 
-// Translates a join between a stream (the input `side`) and an ordinary table into stateless CASE
-// expressions, with one WHEN per table row. A CASE finds only one match, so table rows with the
-// same key go into different CASE expressions (`parts`).
+// Translates a join between a stream and an ordinary table. `side` says which input is the stream.
+// The table becomes a CASE expression with one WHEN per row, so the join needs no state. A CASE
+// finds only one match, so rows with the same key go into separate CASE expressions (`parts`).
 FlinkRelation FlinkPlanner::look_up(duckdb::LogicalOperator& clause, size_t side) {
   FlinkRelation rows = input_of(clause, side);
   rows.forget_session();
@@ -1223,7 +1230,7 @@ FlinkRelation FlinkPlanner::as_of_join(duckdb::LogicalComparisonJoin& clause) {
   if (times[0].rowtime.empty() || times[1].rowtime.empty() || times[0].offset != times[1].offset ||
       (!is_strict && order->GetComparisonType() != COMPARE_GREATERTHANOREQUALTO)) {
     refuse_for_flink(
-        "FOR SYSTEM_TIME AS OF, or an ASOF JOIN that does not look back in event time");
+        "FOR SYSTEM_TIME AS OF, or an ASOF JOIN that does not match by earlier event time");
   }
   const FlinkFields before[] = {left.fields, std::exchange(right.fields, {})};
   left.fields.resize(count);
@@ -1311,7 +1318,7 @@ FlinkRelation FlinkPlanner::join(duckdb::LogicalOperator& clause) {
     } else if (conditions.keys.size() == 1 && !is_correlated) {
       join_membership(left, std::move(right), conditions);
     } else {
-      refuse_for_flink("NOT IN, or IN as a value, with a correlated subquery or several columns");
+      refuse_for_flink("a correlated or multi-column subquery in NOT IN (or IN used as a value)");
     }
     left.fields.back().binding = clause.GetColumnBindings().back();
     left.fields.erase(left.fields.begin() + counts[0], left.fields.end() - (is_mark ? 1 : 0));

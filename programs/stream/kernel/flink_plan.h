@@ -11,7 +11,8 @@
 
 namespace quorate::stream::kernel {
 
-// Throws a BinderException for a plan that it cannot translate. `tables` are the streams.
+// Translates `plan` to Flink SQL, or throws a BinderException if that is not possible. `tables` has
+// the definitions of the streaming tables, by name.
 // REQUIRES: a transaction is active.
 [[nodiscard]] FlinkQuery flink_query(duckdb::Connection& connection,
                                      duckdb::unique_ptr<duckdb::LogicalOperator> plan,

@@ -113,15 +113,16 @@ void FlinkRelation::forget_rowtimes() {
   }
 }
 
-// Flink's optimizer would apply the filter before a session window, and so change the sessions.
-// forget_session() prevents that by turning the session's start and end into ordinary fields.
+// Adds a WHERE clause. Flink's optimizer could push it down below a session window, which would
+// remove input rows and so change the sessions. forget_session() prevents that by turning the
+// session's start and end into ordinary fields.
 void FlinkRelation::filter(const std::string& condition) {
   forget_session();
   select_ = "SELECT *" + from() + " WHERE " + condition;
 }
 
-// The new field's `offset` is relative to Flink's window_time column, which is one millisecond
-// before the end of the window.
+// Adds a field for the start or the end of the window, depending on `role`. The field's `offset` is
+// its distance from Flink's window_time column, which is one millisecond before the window's end.
 FlinkField FlinkRelation::add_bound(FlinkRole role) {
   const bool is_end = role == FlinkRole::kEnd;
   const std::string shift = window_->shift == 0 ? "" : " + " + flink_interval(window_->shift);
@@ -229,8 +230,9 @@ void FlinkRelation::distinct(bool may_wait) {
   if (is_updating_ || is_by_window(fields)) {
     group(FlinkFields(fields), {});
   } else if (may_wait && time != fields.end()) {
-    // Deduplicate by grouping in windows of one millisecond. Flink frees a window's state when it
-    // closes, and with such short windows each result keeps the event time of its input rows.
+    // Deduplicate by grouping in windows of one millisecond. Windows bound the state, because Flink
+    // frees each closed window. They are this short so that each result keeps the event time of its
+    // input rows.
     const auto index = static_cast<size_t>(time - fields.begin());
     const FlinkField before = *time;
     add_window({.name = "", .rowtime = before.rowtime}, kFlinkTimeUnit, kFlinkTimeUnit);
@@ -270,16 +272,18 @@ void FlinkRelation::top(const FlinkFields& partitions, const std::vector<Order>&
     add_item(order, one.field.name + (one.is_descending ? " DESC" : "") +
                         (one.has_nulls_first ? " NULLS FIRST" : " NULLS LAST"));
   }
-  // Flink 2.3 treats a top-1 query as a deduplication, and never retracts its rows. So ask for at
-  // least the top 2 if the result can change.
+  // Flink 2.3 treats a top-1 query as a deduplication, and never retracts a row that it has
+  // emitted. So if the result can change, ask for at least the top 2. The filter below drops the
+  // extra row.
   keep_first(keys, order, is_final ? count : std::max<int64_t>(count, 2));
   forget_rowtimes();
   if (is_final) {
     return;
   }
-  // Flink's optimizer would merge later filters on the row number into the top-n, and then treat it
-  // as a top-1 or reject it. To prevent that, group by all fields and multiply the row number by
-  // the group's count, which is always 1. A filter on that product cannot be pushed down.
+  // Hide the row number from Flink's optimizer. It would merge later filters on that number into
+  // the top-n query, and then treat the query as a top-1 or reject it. So group by all fields, and
+  // multiply the row number by COUNT(1), which is always 1. A filter on that product cannot be
+  // pushed down.
   forget_window();
   group(FlinkFields(fields), {{"COUNT(", {"1"}, "BIGINT"}});
   const std::string number = fields.end()[-2].name + " * " + fields.back().name;
@@ -351,8 +355,9 @@ void FlinkRelation::limit(uint64_t count, uint64_t offset) {
   scope_->query.has_lasting_state = true;
 }
 
-// Returns the join interval that the table option `keep` implies: a row matches only those rows of
-// the other side that are at most `keep` later.
+// Converts the table option `keep`, which says how long a join retains the table's rows, into the
+// bounds of an interval join. A row with event time t can match rows of the other table up to event
+// time t + keep. Returns nullopt if neither table sets the option.
 std::optional<FlinkRelation::Interval> FlinkRelation::retention(const FlinkRelation& right) const {
   const auto time_in = [](const FlinkFields& all) {
     const auto best = std::ranges::max_element(
@@ -442,8 +447,8 @@ void FlinkRelation::join_rows(FlinkRelation& right, const Join& join, bool is_by
           right.fields[key.right].name;
   }
   if (const auto& interval = join.interval) {
-    // A rowtime is truncated to milliseconds, so widen the interval by one on each side. The other
-    // join conditions compare the exact times.
+    // Flink truncates event times (rowtimes) to milliseconds, so widen the interval by 1 ms at each
+    // end. The other join conditions compare the exact times.
     const std::string& left = fields[interval->left].rowtime;
     on += " AND " + right.fields[interval->right].rowtime + " BETWEEN " + left + " + " +
           flink_interval(floor_millis(interval->lower) - kFlinkTimeUnit) + " AND " + left + " + " +

@@ -28,8 +28,8 @@ struct FlinkField {
   duckdb::ColumnBinding binding = {};  // the corresponding column in DuckDB's plan, if any
   Role role = Role::kPlain;            // whether it is a window bound or a session key
   // The name of the hidden event time column from which this field is derived, or empty. The
-  // field's value equals that column plus `offset`, except that the column is truncated to
-  // milliseconds.
+  // field's value is the event time plus `offset`. The hidden column holds the event time truncated
+  // to milliseconds.
   std::string rowtime = {};
   Time offset = 0;
   Time keep = 0;               // for an event time column: its table's option `keep`
@@ -75,8 +75,8 @@ class FlinkRelation {
     std::string type = "INNER";  // or LEFT, RIGHT, FULL
     std::vector<Equality> keys = {};
     std::optional<Interval> interval = {};
-    // True for a helper join that the user did not write. The table option `keep` does not apply to
-    // it.
+    // True for a helper join that the user did not write. Such a join ignores the table option
+    // `keep`, which limits how long a join retains rows.
     bool ignores_keep = false;
     // Returns the SQL for the join conditions besides the keys, given the fields of both sides.
     std::function<std::string(const FlinkFields&)> condition = {};
@@ -88,7 +88,7 @@ class FlinkRelation {
   // Adds a computed field. Consecutive calls add to the same SELECT list, so call flush() first if
   // the expression refers to a field that was just added.
   FlinkField add(const std::string& expression, std::string type);
-  // Lets the next call of add() use the fields that have been added so far.
+  // Ends the current SELECT list, so that later calls of add() can refer to the fields in it.
   void flush();
   // Gives new names to the fields and their hidden columns, and drops all other columns.
   void rename();
@@ -99,8 +99,8 @@ class FlinkRelation {
   void add_window(const FlinkField& time, Time size, Time slide, const FlinkField* key = nullptr);
   // Appends another field for the start or the end of the window.
   FlinkField add_bound(FlinkField::Role role);
-  // Turns the start and end of a session window into ordinary fields. Call it before any operation
-  // other than aggregating whole sessions, which is all that Flink supports on them.
+  // Turns the start and end of a session window into ordinary fields. Flink supports only one
+  // operation on session windows: aggregating whole sessions. Call this before any other operation.
   void forget_session();
   // Applies a GROUP BY. Afterwards, the fields are the keys followed by the results of the calls.
   void group(const FlinkFields& keys, const std::vector<Call>& calls);
@@ -137,7 +137,7 @@ class FlinkRelation {
   // their window closes.
   [[nodiscard]] bool is_by_window(const FlinkFields& keys) const;
 
-  // The caller may drop, repeat and reorder the fields, and set their bindings.
+  // The visible columns. The caller may drop, repeat and reorder them, and set FlinkField::binding.
   FlinkFields fields;
 
  private:

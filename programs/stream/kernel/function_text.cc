@@ -11,8 +11,8 @@ namespace quorate::stream::kernel {
 namespace {
 
 constexpr std::string_view kPlaceholder = "CALL stream_function()";
-// This text replaces the word MATERIALIZED. It has the same length, so error positions stay
-// correct.
+// CREATE MATERIALIZED VIEW is rewritten to CREATE TABLE for DuckDB's parser. This text replaces the
+// word MATERIALIZED and has the same length, so error positions stay correct.
 constexpr std::string_view kViewMark = "TABLE/*mv*/ ";
 constexpr const char* kFunctionForm =
     "write CREATE FUNCTION name(a TYPE, ...) RETURNS TYPE LANGUAGE python AS $$ ... $$";
@@ -94,7 +94,7 @@ class FunctionParser {
   FunctionParser(std::string_view script, Tokens tokens)
       : script_(script), rest_(tokens), last_(tokens.back()) {}
 
-  // Returns nullopt if this is some other statement, for example a macro.
+  // Parses CREATE FUNCTION ... LANGUAGE. Returns nullopt for other statements, such as SQL macros.
   std::optional<FunctionText> parse() {
     if (!consume("create") || (consume("or") && !consume("replace")) || !consume("function") ||
         rest_.empty()) {

@@ -25,13 +25,13 @@ struct FunctionText {
 [[nodiscard]] std::deque<FunctionText> take_functions(std::string_view name, std::string& script);
 [[nodiscard]] bool is_placeholder(const duckdb::SQLStatement& statement);
 
-// Rewrites each materialized view as a CREATE TABLE ... AS of the same length, with a mark that
-// is_materialized_view() finds.
+// Rewrites each CREATE MATERIALIZED VIEW as CREATE TABLE ... AS, and marks the statement so that
+// is_materialized_view() recognizes it. The text keeps its length, to preserve error positions.
 void mark_materialized_views(std::string& script);
 [[nodiscard]] bool is_materialized_view(const duckdb::SQLStatement& statement);
 
-// Rewrites each FOR SYSTEM_TIME AS OF as DuckDB's clause AT (TIMESTAMP => column), with the same
-// length. Throws if it is not followed by a column and ON.
+// Rewrites each FOR SYSTEM_TIME AS OF as DuckDB's clause AT (TIMESTAMP => column). The text keeps
+// its length, to preserve error positions. Throws unless a column and ON follow the AS OF.
 void mark_temporal_joins(std::string& script);
 
 // Adds the function to the catalogue. `outside` runs it, and must outlive the database.

@@ -24,9 +24,9 @@ Positions first_positions(size_t count) {
   return positions;
 }
 
-// Returns the value, or throws a DuckDB exception that code_of() in guarded.h maps back to an error
-// code. kInvalidArgument stays permanent and fails the job. Any other error may be transient, so it
-// is thrown as an I/O error, after which the job is restarted.
+// Returns the value of `result`, or throws its error as a DuckDB exception. kInvalidArgument is
+// thrown as invalid input, which fails the job permanently. Any other error may be transient, so it
+// is thrown as an I/O error, which restarts the job. See code_of() in guarded.h.
 template <class T>
 T value_or_throw(Result<T> result) {
   if (result.ok()) {
@@ -196,7 +196,7 @@ class ColumnReader {
   }
   static void check(bool condition) {
     if (!condition) {
-      throw duckdb::IOException("the result of a function in Python is damaged");
+      throw duckdb::IOException("cannot decode the result of a Python function");
     }
   }
 
@@ -296,7 +296,7 @@ void create_function(duckdb::Connection& connection, FunctionText text, Outside&
   try {
     add_python(connection, text, outside);
   } catch (const std::exception& error) {
-    // Rethrow without the error's position, which does not refer to the script.
+    // Rethrow only the message. DuckDB's error position is not an offset into the user's script.
     throw duckdb::BinderException("function %s: %s", text.function.name,
                                   duckdb::ErrorData(error).RawMessage());
   }

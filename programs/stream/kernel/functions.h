@@ -5,7 +5,8 @@
 //
 //   arguments:  rows u32, a column for each argument
 //   result:     a column
-//   column:     0, or 1 and a byte for each row that is 0 for NULL; then of the other rows only:
+//   column:     a flag, 0 or 1. If it is 1, a NULL mask follows: one byte per row, 0 for NULL.
+//               Then come the values of the rows that are not NULL:
 //                 a type of fixed size   the values as DuckDB keeps them
 //                 VARCHAR, BLOB          a length u32 for each, then all bytes
 //                 LIST, MAP              a length u32 for each, then a column of all elements
@@ -35,8 +36,8 @@ struct PythonFunction {
   size_t line = 0;     // line of the script on which `source` begins
 };
 
-// Outside: evaluates Python functions and get_key() for the engine. It is called on the thread that
-// runs the query, and an error fails that query.
+// Outside: evaluates the SQL functions that run outside DuckDB: Python functions and the key-value
+// lookup get_key(). Its methods are called on the query's thread, and an error fails the query.
 class Outside {
  public:
   using Call = std::function<Result<std::string>(std::string_view arguments)>;

@@ -6,7 +6,7 @@
 // New rows go into small "fresh" tables, which hold exactly the changes since the last checkpoint.
 // A checkpoint swaps them for empty ones. The thread that writes the checkpoint then merges the
 // swapped-out tables into the large "saved" tables, so that the operator does not have to wait. If
-// a window closes before that merge, the operator performs it itself.
+// a window closes before that merge, the operator's own thread merges the tables.
 #include <algorithm>
 #include <mutex>
 #include <utility>
@@ -25,7 +25,7 @@ namespace {
 using duckdb::DataChunk;
 using duckdb::idx_t;
 
-// Makes the columns of `target` reference those of `source`, starting at column `first`.
+// Makes each column i of `target` reference column `first` + i of `source`, without copying.
 void refer(DataChunk& target, DataChunk& source, size_t first) {
   for (idx_t column = 0; column < target.ColumnCount(); ++column) {
     target.data[column].Reference(source.data[first + column]);
@@ -164,10 +164,12 @@ struct Groups::Saved {
   Tables tables;
   std::vector<std::shared_ptr<Changes>> changes = {};  // not yet merged into `tables`
 
-  // Serializes each pending snapshot, and merges its changes into `tables`.
+  // Merges each element of `changes` into `tables`, and serializes the snapshot that the element's
+  // checkpoint has requested.
   void merge_changes();
   void absorb(Tables& fresh);
-  // Merges the pending changes, the exported groups and `fresh` into the hash tables of `tables`.
+  // Collects all groups in the hash tables of `tables`: those in `changes`, those that were moved
+  // to columnar form (StateTable::exported()), and those in `fresh`.
   void gather(Tables& fresh);
 };
 
@@ -253,8 +255,8 @@ void Groups::Saved::absorb(Tables& fresh) {
   }
 }
 
-// The newest groups (`fresh`) are merged last, because SQL's first() and list() depend on row
-// order.
+// Merges the tables from oldest to newest, ending with `fresh`, because the results of SQL's
+// first() and list() depend on row order.
 void Groups::Saved::gather(Tables& fresh) {
   merge_changes();
   tables.main->gather();
@@ -340,8 +342,9 @@ Status Groups::divide() {
   });
 }
 
-// Format: the flag `is_whole`, then the main table and those of the DISTINCT aggregates, each with
-// a length prefix. The tables are omitted if there are no groups.
+// Serializes the groups. The flag `is_whole` comes first, and is true for a full snapshot. If there
+// are any groups, the main table and the tables of the DISTINCT aggregates follow, each with a
+// length prefix.
 std::string Groups::to_bytes(const Tables& tables, bool is_whole) {
   std::string bytes;
   Writer(bytes).boolean(is_whole);

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// guarded() runs a function and converts DuckDB's exceptions into a Status. No exception may leave
-// this folder.
+// guarded() runs a function and converts DuckDB's exceptions into a Status. Exceptions must not
+// propagate to code outside programs/stream/kernel.
 #pragma once
 
 #include <utility>
@@ -21,7 +21,7 @@ namespace quorate::stream::kernel {
   }
 }
 
-// Returns true if the error may not occur on another machine, such as a missing file or extension.
+// Returns true if the error may be specific to this machine, such as a missing file or extension.
 [[nodiscard]] inline bool is_of_this_machine(const duckdb::ErrorData& error) {
   switch (error.Type()) {
     case duckdb::ExceptionType::IO:

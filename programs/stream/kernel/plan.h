@@ -25,12 +25,13 @@ struct Column {
 // Assigns rows to windows by the timestamp in `column`. A window covers [begin, begin + size).
 struct Window {
   Time size = 0;  // 0: all rows are one window, which ends with the input
-  // The distance between the starts of windows. If it is less than `size`, the windows overlap, and
-  // rows are grouped into "panes" of this length that several windows share.
+  // The distance between the starts of windows. If `slide` is less than `size`, the windows
+  // overlap. Rows are then grouped into "panes": intervals of length `slide` that several windows
+  // share.
   Time slide = 0;
   size_t column = 0;
-  // Subtracting this from the column gives the start of the window or pane. It is `size` if the
-  // column is window_end, and otherwise 0.
+  // A row's window (or pane) starts at the value in `column` minus `offset`. The offset equals
+  // `size` if that column is window_end, and 0 for any other column.
   Time offset = 0;
   // If true, `column` is ignored, and all rows that arrive between two advances of the watermark
   // form one window. This is used after a session operator, which emits all rows of a session
@@ -79,30 +80,32 @@ struct Node {
   std::shared_ptr<Map> map;
   std::shared_ptr<const Aggregation> aggregation;
   std::shared_ptr<Query> query;
-  // Usually one entry. kQuery and kJoin have one per input. For a join, `column` is the event time
-  // and `size` is how long rows are retained (0: forever).
+  // The windows of the operator's input. kQuery and kJoin have one entry per input; other kinds
+  // usually have a single entry. A join uses the entries differently: Window::column is the input's
+  // event time column, and Window::size is how long the input's rows are retained (0: forever).
   std::vector<Window> windows;
   // If set, this is the index of a result column of the aggregation. The query needs only the rows
   // with the highest value of that column in each window, so the others may be dropped.
   std::optional<size_t> greatest;
-  // True for a join of two streams that has neither an equality nor a time bound.
+  // True for a join of two streams whose condition has neither an equality comparison nor a time
+  // bound. Such a join must compare every left row with every right row.
   bool compares_all_pairs = false;
-  // For a join: a left row is joined only once the watermark is `delay` past its event time.
+  // If true, a join holds each left row back until the watermark is `delay` past the row's event
+  // time.
   bool left_waits = false;
   bool is_interval = false;  // an interval join, which drops late rows
   bool counts_late = true;   // false if another node already counts the same late rows
   Time delay = 0;            // how far the output watermark lags behind that of the inputs
-  // True if the order of rows matters, because the sink keeps only the last row for each key. The
-  // effect depends on the kind: kSession emits sessions ordered by end time, kLookup runs
-  // `in_order` instead of `query`, and kUnique after a UNION ALL buffers rows until all inputs have
-  // closed their window.
+  // True if the order of rows matters, because the sink keeps only the last row for each key. A
+  // kSession operator then emits sessions in the order of their end times. A kLookup runs
+  // `in_order` instead of `query`. A kUnique after a UNION ALL buffers a window's rows until that
+  // window has closed on all inputs.
   bool is_ordered = false;
-  // For a lookup: a variant of `query` that keeps the order of its input. It expects the row number
-  // as an extra last column and sorts by it.
+  // kLookup: a variant of `query` that emits rows in input order. Each input row must carry its row
+  // number in an extra last column, by which the query sorts.
   std::shared_ptr<Query> in_order;
-  // For an ASOF join that discards old rows: a query that finds the newest right row of each key,
-  // which must be kept. Its input is the output of `map`, which appends the join keys to right
-  // rows.
+  // An ASOF join that discards old rows must keep the newest row of each key in its right input.
+  // This query finds those rows. It reads the right input after `map` has appended the join keys.
   std::shared_ptr<Query> newest;
   // For an ASOF join with a changelog table: a query that turns the stored changes into row
   // versions, at most one for each key and time. It expects the row number as an extra last column.
@@ -110,27 +113,30 @@ struct Node {
   std::vector<size_t> times;  // kExpand: the columns that identify the window
 
   // ---- For the kinds from kLimit on
-  // If is_updating is true, output rows have an extra BOOLEAN column. A row in which it is true
-  // retracts an earlier equal row.
+  // If is_updating is true, output rows have an extra BOOLEAN column. A row with TRUE in that
+  // column retracts an earlier equal row.
   bool is_updating = false;
-  // The encoding of the stored rows of each input. kTotals instead has two entries: the encoding of
-  // its results and that of its aggregate states.
+  // The encodings of stored rows, normally one per input. For kTotals, the two entries are the
+  // encodings of its results and of its aggregate states.
   std::vector<RowFormat> formats;
   RowFormat result;
   std::vector<Time> ttls;    // per input: idle time after which a key expires; 0: never
   std::vector<size_t> keys;  // kTotals, kUpsert: the columns that identify a row
-  // True if the node has no key, as in an aggregate without GROUP BY. It may then emit a row even
-  // without input.
+  // True if the operator has no grouping key, as in an aggregate without GROUP BY. The operator may
+  // then emit a row even without input.
   bool is_one_group = false;
-  // kTotals: a new result replaces the old one by key, so the old one is not retracted.
+  // kTotals: if true, a new result row overwrites the row with the same key (an upsert), so no
+  // retraction is emitted.
   bool gives_upserts = false;
-  // kPartitions: the result column with the hash of the key. Unset if the node has no key.
+  // kPartitions: the index of the result column that holds the hash of the grouping key. Unset if
+  // the operator has no such key.
   std::optional<size_t> result_key;
   // kPartitions: store only the result and not the input. That is enough if a row that has dropped
   // out of the result can never return, as in a top-n over append-only input.
   bool keeps_result_only = false;
-  // kPartitions: the result columns of the aggregates, if all of them are counts or exact sums.
-  // These can be updated incrementally by adjust_sums(), without rereading the group.
+  // kPartitions: the indexes of the result columns that hold aggregates. Filled only if every
+  // aggregate is a count or an exact sum. adjust_sums() can then update the result from the changed
+  // rows alone.
   std::vector<size_t> sums;
   // kUpdatingJoin: for each side, whether its changed rows can be joined on their own, without the
   // other rows of their key (see Planner::is_linear()).

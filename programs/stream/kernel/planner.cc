@@ -147,8 +147,8 @@ void Planner::plan_all(LogicalOperator& plan) {
   }
 }
 
-// Rejects the plan nodes that we cannot run. DuckDB runs a query many times, each time from a copy
-// of its plan, so a scan that cannot be copied is rejected too.
+// Throws if the plan has a node that a stream job cannot run. That includes a scan that DuckDB
+// cannot copy, because a job runs its query many times, each time from a new copy of the plan.
 void Planner::check(const LogicalOperator& clause) const {
   switch (clause.type) {
     case LogicalOperatorType::LOGICAL_INSERT:
@@ -197,8 +197,8 @@ void Planner::cut_inputs(LogicalOperator& clause) {
        clause.type == LogicalOperatorType::LOGICAL_MATERIALIZED_CTE) &&
       is_live(clause)) {
     throw Obstacle{
-        "a CTE that is recursive, or that calls a function such as random(), needs all rows. "
-        "Write a view"};
+        "a CTE that is recursive, or that calls a function such as random(), needs all rows "
+        "of its input at once. Replace the CTE with a view"};
   }
   if (clause.type == LogicalOperatorType::LOGICAL_DELIM_JOIN && inputs_of(clause).size() > 1 &&
       is_live(clause)) {
@@ -228,9 +228,9 @@ std::optional<Planner::Flow> Planner::choose(LogicalOperator& clause) {
   if (!needs_operator && apart(clause)) {
     return std::nullopt;
   }
-  // With bounded input, the clause and its inputs can also run as a single DuckDB query, so no node
-  // is created yet. For an aggregate this is required, because a function such as list() must see
-  // the row order that an ORDER BY in its input produces.
+  // If the input is bounded, create no node yet, so that the clause and its inputs run as a single
+  // DuckDB query. An aggregate must not be separated from its input, because a function such as
+  // list() must see the row order that an ORDER BY in that input produces.
   const bool is_aggregate = clause.type == LogicalOperatorType::LOGICAL_AGGREGATE_AND_GROUP_BY;
   if (!needs_operator && !is_live(clause) &&
       std::any_of(open.begin(), open.end(),
@@ -308,8 +308,8 @@ std::optional<Planner::Flow> Planner::make_waiting(LogicalOperator& clause) {
     case LogicalOperatorType::LOGICAL_WINDOW:
     case LogicalOperatorType::LOGICAL_ORDER_BY: return over(clause);
     case LogicalOperatorType::LOGICAL_LIMIT: return limit(clause.Cast<duckdb::LogicalLimit>());
-    // make() skips a join on window bounds, in favor of a per-window query. If that was impossible,
-    // for example because the two windows differ in size, plan it as an ordinary join.
+    // A join on window bounds normally runs as one DuckDB query per window. If that is impossible,
+    // for example because the two windows differ in size, it is planned here as an ordinary join.
     case LogicalOperatorType::LOGICAL_COMPARISON_JOIN: return join(clause);
     default: return std::nullopt;
   }
@@ -473,8 +473,8 @@ std::optional<Planner::Flow> Planner::panes(duckdb::LogicalUnnest& clause, Flow&
   if (!time || !time->names_window()) {
     return std::nullopt;
   }
-  // A row can postpone being copied into its windows for only one hop() at a time. If the input
-  // comes from an earlier hop(), make those copies now.
+  // A row can be tagged with the pane of only one hop(). If the input rows are still tagged by an
+  // earlier hop(), first copy them into the windows of that hop().
   expand(input);
   Flow flow{0, clause.GetColumnBindings(), clause.types};
   time->window = flow.columns.back().ToString();
@@ -509,12 +509,12 @@ std::optional<Planner::Flow> Planner::unite(duckdb::LogicalSetOperation& clause)
   if (is_updating) {
     return as_updating(flow);
   }
-  // A column of the union still counts as an event time or a window bound only if it is the same
-  // kind of time, with the same size, in all inputs.
+  // A column of the union is a time column only if all inputs agree on its kind (such as event time
+  // or window end) and on the window size.
   for (size_t i = 0; i < flow.columns.size(); ++i) {
     auto time = times_.of(inputs[0].columns[i]);
-    // Session columns lose their meaning: each input emits its sessions at different times, so a
-    // later operator could not tell when it has all rows of a session.
+    // Session bounds become ordinary columns. Each input emits its sessions at different times, so
+    // an operator after the union could not tell when it has all rows of a session.
     bool same = time && !time->names_session() && time->kind != TimeColumn::Kind::kKey;
     for (size_t input = 1; same && input < inputs.size(); ++input) {
       const auto other = times_.of(inputs[input].columns[i]);
@@ -618,7 +618,8 @@ duckdb::unique_ptr<Expression> Planner::resolve(const Expression& expression,
       copy, [&](duckdb::BoundColumnRefExpression& column, duckdb::unique_ptr<Expression>& place) {
         const auto found = std::find(input.columns.begin(), input.columns.end(), column.Binding());
         if (found == input.columns.end()) {
-          throw duckdb::BinderException("a subquery refers to the enclosing query: write a join");
+          throw duckdb::BinderException(
+              "this subquery cannot refer to the enclosing query. Rewrite it as a join");
         }
         place =
             reference(column.GetReturnType(), static_cast<size_t>(found - input.columns.begin()));
@@ -811,7 +812,7 @@ Planner::Flow Planner::arrange_result(duckdb::LogicalAggregate& clause, size_t n
   Expressions columns;
   size_t key = 0;
   forget_times(flow);
-  // The node outputs the keys, the aggregates, and then the window's start (at this index) and end.
+  // The output columns are: keys, aggregates, window start (at index `begin`), window end.
   const size_t begin = keys + clause.expressions.size();
   for (size_t i = 0; i < clause.groups.size(); ++i) {
     auto time = window_of(*clause.groups[i]);
@@ -845,9 +846,9 @@ Planner::Flow Planner::arrange_result(duckdb::LogicalAggregate& clause, size_t n
 //   FROM counts JOIN (SELECT max(n) AS most, window_end FROM counts GROUP BY window_end) AS top
 //     ON counts.window_end = top.window_end AND counts.n >= top.most
 //
-// only the rows with the largest count in each window matter: the join drops the others, and they
-// do not affect max(). So the aggregation `counts` need not emit the others, of which a window may
-// have millions.
+// only the rows with the largest count in each window matter. Rows with smaller counts do not
+// affect max(), and the join drops them. This function detects that pattern, so that the
+// aggregation `counts` can omit such rows. A window may have millions of them.
 void Planner::find_greatest(const duckdb::LogicalOperator& clause) {
   using Type = duckdb::ExpressionType;
   if (flows_.contains(&clause)) {
@@ -878,8 +879,8 @@ void Planner::note_greatest(const duckdb::LogicalComparisonJoin& join,
                             const duckdb::Expression& value, const duckdb::Expression& greatest) {
   const auto rows = origin_of(value);
   const auto maximum = origin_of(greatest);
-  // Both inputs of the join must come directly from streaming nodes. A clause in between, such as
-  // LIMIT, might depend on the rows that would be dropped.
+  // Dropping the rows below the maximum is safe only if the join reads both inputs directly from
+  // streaming nodes. A clause in between, such as LIMIT, might depend on those rows.
   const bool is_direct =
       std::all_of(join.children.begin(), join.children.end(),
                   [this](const auto& one) { return flows_.contains(one.get()); });
@@ -889,7 +890,8 @@ void Planner::note_greatest(const duckdb::LogicalComparisonJoin& join,
   }
 }
 
-// Returns true if `value` is a count and `greatest` is its max() in each window.
+// Returns true if the column `value` is the result of a windowed count(), and the column `greatest`
+// is max(value) for each window.
 bool Planner::is_maximum(const Origin& greatest, const Origin& value) const {
   const Node& top = nodes_[greatest.node];
   const Node& counts = nodes_[value.node];
@@ -912,7 +914,8 @@ bool Planner::is_maximum(const Origin& greatest, const Origin& value) const {
           name(*counts.aggregation, function) == "count_star");
 }
 
-// True if the join compares the windows of both aggregations.
+// True if the join requires the aggregation nodes `one` and `other` to have the same window start
+// or the same window end.
 bool Planner::joins_windows(const duckdb::LogicalComparisonJoin& join, size_t one,
                             size_t other) const {
   const auto end_of = [&](const std::optional<Origin>& column, size_t node) {

@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 // Planner: converts a logical plan of DuckDB into a graph of streaming operators.
 //
-// It works from the sources upwards. For each clause, it picks the first option that is correct:
+// The planner works from the sources upwards. It implements each node of DuckDB's plan with the
+// first of these options that gives correct results:
 //
 //   1. an operator with append-only output: a map, a lookup, an aggregate by window, a join
 //   2. a part of a query that runs once per window, if windows do not affect each other
@@ -42,8 +43,8 @@ namespace quorate::stream::kernel {
                                      const std::map<std::string, Table>& streams);
 [[nodiscard]] bool reads_changing_table(const duckdb::LogicalOperator& clause,
                                         const std::map<std::string, Table>& streams);
-// Throws if the plan reads the rowid of a stream. Call it before the optimizer, which makes
-// count(*) read that column too.
+// Throws if the plan reads the rowid of a stream. This check must run before DuckDB's optimizer,
+// because an optimized count(*) reads the rowid and would be rejected by mistake.
 void refuse_row_ids(const duckdb::LogicalOperator& clause,
                     const std::map<std::string, Table>& streams);
 
@@ -53,8 +54,8 @@ void refuse_row_ids(const duckdb::LogicalOperator& clause,
 [[nodiscard]] std::optional<int64_t> count_in(const duckdb::Expression& expression);
 // Returns true if the function's result depends on the order of tied rows, as for row_number().
 [[nodiscard]] bool counts_rows(const duckdb::BoundWindowExpression& call);
-// For a clause that computes only a rank, returns the limit that an enclosing filter puts on it,
-// such as 3 for WHERE rank <= 3. `path` lists the ancestors of the clause.
+// Returns the largest rank that an enclosing filter accepts, such as 3 for WHERE rank <= 3. This
+// applies only to a clause that computes nothing but a rank. `path` lists the clause's ancestors.
 [[nodiscard]] std::optional<int64_t> rank_limit(duckdb::LogicalOperator& clause,
                                                 const std::vector<duckdb::LogicalOperator*>& path);
 
@@ -75,7 +76,8 @@ void refuse_row_ids(const duckdb::LogicalOperator& clause,
 // table: the time when the change takes effect, and whether it is a deletion.
 [[nodiscard]] inline duckdb::ColumnBinding version_time() { return own_column(1'000'000); }
 [[nodiscard]] inline duckdb::ColumnBinding version_deletes() { return own_column(1'000'001); }
-// The time until which a row version is valid. periods() outputs it instead of version_deletes().
+// The column with the time until which a row version is valid. In the output of periods(), this
+// column takes the place of version_deletes().
 [[nodiscard]] inline duckdb::ColumnBinding version_end() { return own_column(1'000'002); }
 // An ASOF join that was written as FOR SYSTEM_TIME AS OF is recognized by this alias on the time
 // column of its right table.
@@ -89,8 +91,8 @@ struct Obstacle {
 
 class Planner {
  public:
-  // Compiles a query over the table `edge`, whose columns have these types and the names c0, c1 and
-  // so on.
+  // Compiles `sql`, which reads its input from a table named "edge". The columns of that table are
+  // named c0, c1 and so on, and have the types in `columns`.
   using MakeQuery = std::function<std::shared_ptr<Query>(
       const duckdb::vector<duckdb::LogicalType>& columns, const std::string& sql)>;
   // `tables` are the streams. `used` receives the columns that the plan reads. `live` names the
@@ -108,8 +110,8 @@ class Planner {
   // Throws an Obstacle or an exception of DuckDB. REQUIRES: the types of the plan are resolved.
   [[nodiscard]] std::vector<Node> run(duckdb::unique_ptr<duckdb::LogicalOperator> plan);
 
-  // Inherited: the properties that a query's result takes over from its source tables. They apply
-  // to other queries that read the result as a materialized view.
+  // Inherited: the properties that a query's result inherits from its source tables. These
+  // properties are needed when another query reads the result as a materialized view.
   struct Inherited {
     std::optional<size_t> event_time;  // the index of the column
     Time keep = 0;
@@ -141,8 +143,8 @@ class Planner {
     std::vector<Flow> inputs;
     std::vector<duckdb::TableIndex> scans;
   };
-  // Apart: describes a subplan that can run for each window separately, as found by apart(). It
-  // holds the window of each input, and says which columns are window bounds or event times.
+  // Apart: the result of apart() for a subplan that can run for each window separately. `windows`
+  // has the window of each input. `times` says which columns are window bounds or event times.
   struct Apart {
     std::vector<Window> windows;
     WindowColumns times;
@@ -153,9 +155,9 @@ class Planner {
   void plan_all(duckdb::LogicalOperator& plan);
   // Throws if the clause is not supported in a streaming query.
   void check(const duckdb::LogicalOperator& clause) const;
-  // Plans the clause and its inputs, bottom up. If the clause gets a streaming node, its output is
-  // recorded in flows_. It gets none if it reads no stream, or if it is left to be run by DuckDB as
-  // part of a per-window query.
+  // Plans the clause and its inputs, bottom up. If a streaming node is created for the clause, the
+  // node's output is recorded in flows_. No node is created for a clause that reads no stream, or
+  // for a clause that DuckDB will run as part of a per-window query.
   void cut(duckdb::LogicalOperator& clause);
   void cut_inputs(duckdb::LogicalOperator& clause);
   std::optional<Flow> choose(duckdb::LogicalOperator& clause);
@@ -171,18 +173,18 @@ class Planner {
   std::optional<Flow> panes(duckdb::LogicalUnnest& clause, Flow& input);
   std::optional<Flow> unite(duckdb::LogicalSetOperation& clause);
   size_t add_union(const std::vector<size_t>& inputs);
-  // Adds a node that copies each row into every sliding window that contains it. Until then, a row
-  // exists once and its window columns identify only its pane (a slice as long as the slide). Does
-  // nothing if the flow has no such columns.
+  // Adds a node that copies each row into every sliding window that contains the row. Upstream of
+  // this node, each row exists once, and its window columns identify a pane: a time slice as long
+  // as the window's slide. Does nothing if no column of the flow identifies a pane.
   void expand(Flow& flow);
-  // Copies the input rows of a clause into their sliding windows (see expand()), unless that can
-  // wait until after the clause. It can wait if the clause passes a window column through without
-  // computing anything from it. `computed` are the expressions that the clause evaluates, and
-  // `handed_on` are the columns that it passes through.
+  // Calls expand() on the input of a clause, to copy each row into its sliding windows. The call is
+  // postponed if the clause passes a window column through and computes nothing from any window
+  // column. `computed` are the expressions that the clause evaluates, and `handed_on` are the
+  // columns that the clause passes through.
   void expand_unless_named(const Expressions& computed,
                            const duckdb::vector<duckdb::ColumnBinding>& handed_on, Flow& input);
-  // Marks the timestamps of the flow as no longer usable as event time, because its rows are
-  // emitted after the watermark has passed them.
+  // Marks the flow's timestamp columns as unusable as event time. Call this for a flow whose rows
+  // are emitted when the watermark has already passed their timestamps.
   void forget_times(const Flow& flow);
 
   size_t map(size_t input, Expressions conditions, Expressions columns, std::string text);
@@ -198,8 +200,8 @@ class Planner {
 
   // ---- Queries over windows
 
-  // Returns the inputs of a clause. These are usually its children, but some clauses are planned
-  // together with a child.
+  // Returns the inputs of a clause, which are usually its children. If a child is planned together
+  // with the clause, such as the ORDER BY below a LIMIT, that child's input is returned.
   [[nodiscard]] std::vector<duckdb::LogicalOperator*> inputs_of(
       duckdb::LogicalOperator& clause) const;
   // Returns true if the clause (a node of DuckDB's plan) reads no stream and does not depend on
@@ -214,8 +216,8 @@ class Planner {
   [[nodiscard]] std::optional<Apart> apart(duckdb::LogicalOperator& clause);
   [[nodiscard]] std::optional<Apart> apart_by(const TimeColumn& window,
                                               duckdb::LogicalOperator& clause);
-  // Creates a kQuery node that lets DuckDB run this clause, together with all clauses below it that
-  // have no streaming node. It runs once per window if possible, and otherwise at the end of input.
+  // Creates a kQuery node, in which DuckDB runs this clause and all clauses below it that have no
+  // streaming node. The query runs once per window if possible, and otherwise when the input ends.
   Flow close(duckdb::LogicalOperator& clause);
   [[nodiscard]] Draft draft_of(const duckdb::LogicalOperator& clause);
   void add_scans(const duckdb::LogicalOperator& clause,
@@ -240,8 +242,9 @@ class Planner {
   [[nodiscard]] Expressions keys_of_set(const duckdb::LogicalOperator& set,
                                         duckdb::LogicalOperator& input) const;
   [[nodiscard]] Time ttl_of(size_t node) const;
-  // Turns off state_ttl for a node without a key, because only idle keys can expire. Throws if the
-  // user has set a TTL and `grows` is true, which means that the state would grow without bound.
+  // Turns off state_ttl for a node whose state is not keyed, because state expires key by key.
+  // `grows` says that the node's state grows without bound. In that case, the function throws if
+  // the user has set a TTL.
   static void never_expire(Node& node, bool grows);
   [[nodiscard]] std::optional<duckdb::ColumnBinding> time_order(
       const duckdb::vector<duckdb::BoundOrderByNode>& orders) const;

@@ -83,8 +83,8 @@ std::string partition_of(const std::set<size_t>& keys) {
 // rows of `from` have `count` columns followed by a row number. `more` is appended to the SELECT
 // list.
 //
-// In an upsert stream, a deletion often repeats the timestamp of the row that it deletes, as if the
-// row had never been valid. The query raises an error for such a deletion.
+// In an upsert stream, a deletion often has the same timestamp as the row that it deletes. That
+// would mean that the row was never valid, so the query raises an error for such a deletion.
 std::string versions_sql(const Table& table, size_t count, const std::set<size_t>& keys,
                          const std::string& from = "(SELECT * FROM edge)",
                          const std::string& more = "") {
@@ -225,9 +225,8 @@ Node Planner::join_node(Draft draft, Expressions columns, const std::string& tex
   return node;
 }
 
-// Plans an ASOF JOIN of two streams. The join holds back its output watermark until it has emitted
-// the left rows before it. So later operators can still use the left time column as their event
-// time.
+// Plans an ASOF JOIN of two streams. The join's output watermark never passes a left row that has
+// not been emitted yet. So later operators can still use the left time column as their event time.
 std::optional<Planner::Flow> Planner::as_of_join(duckdb::LogicalComparisonJoin& join) {
   const auto condition = std::find_if(join.conditions.begin(), join.conditions.end(),
                                       [this](const auto& one) { return matches_only_past(one); });
@@ -335,9 +334,9 @@ Node Planner::join_versions(duckdb::LogicalComparisonJoin& join, const Table& ta
   return node;
 }
 
-// FOR SYSTEM_TIME AS OF cannot run as an ASOF join if left rows can be retracted, or if several
-// keys can match. This function turns it into an ordinary join, which matches the time of each left
-// row against the validity periods of the right table's row versions.
+// Rewrites a temporal join (FOR SYSTEM_TIME AS OF) as an ordinary join, which matches the time of
+// each left row against the validity periods of the right table's row versions. This is needed
+// where an ASOF join does not work: if left rows can be retracted, or if several keys can match.
 void Planner::join_periods(duckdb::LogicalComparisonJoin& join, const Table& table) {
   auto& scan = join.children[1]->Cast<duckdb::LogicalGet>();
   duckdb::JoinCondition* time = nullptr;
@@ -542,8 +541,8 @@ std::string Planner::text_of_join(const duckdb::LogicalOperator& join) {
   return text;
 }
 
-// Returns true if the condition lets a left row match only right rows that are not later than
-// itself. All its matches have then arrived once the watermark passes the left row.
+// Returns true if the condition implies right.time <= left.time. Once the watermark has passed a
+// left row, all right rows that can match it have then arrived.
 bool Planner::matches_only_past(const duckdb::JoinCondition& condition) const {
   using Type = duckdb::ExpressionType;
   if (!condition.IsComparison() ||
@@ -569,10 +568,10 @@ Window Planner::event_time_at(const duckdb::ColumnBinding& column, Flow input) c
           .column = input.add(column, duckdb::LogicalType::TIMESTAMP)};
 }
 
-// An ASOF join discards right rows that are older than the option `keep`, except for the newest row
-// of each key, which future left rows can still match. This function builds the query that finds
-// those rows. If the join has conditions besides keys and event time, an older row may be the
-// match, so no row is discarded.
+// Builds the query that finds the newest right row of each key. An ASOF join discards right rows
+// that are older than the option `keep`, but retains these newest rows, because future left rows
+// can still match them. If the join has conditions besides keys and event time, older rows can
+// match too, so this function turns discarding off.
 void Planner::keep_newest(const duckdb::LogicalComparisonJoin& join, const Flow& right,
                           Node& node) const {
   Expressions columns = columns_of(right);
@@ -632,8 +631,8 @@ size_t Planner::add_session(const Session& session, Flow& input) {
   node.text =
       "sessions with gaps of up to " + duckdb::Value::INTERVAL(0, 0, session.gap).ToString();
   node.windows = {{session.gap, session.gap, types.size() - 2, 0, false}};
-  // The query flags each row that starts a session. The running sum of these flags numbers the
-  // sessions of a key, and min() and max() over each number give the bounds.
+  // The query marks the first row of each session with 1. The running sum of these marks is a row's
+  // session number. A session lasts from its earliest row to its latest row plus the gap.
   node.query = make_query_(
       types, "SELECT * EXCLUDE (fresh, number), min(" + at + ") OVER one, max(" + at +
                  ") OVER one + " + gap + " FROM (SELECT *, sum(fresh)" + by_time +
@@ -680,8 +679,8 @@ ExpressionList common_partitions(const duckdb::LogicalOperator& clause) {
   return keys;
 }
 
-// Returns true if no key is volatile. A key is computed when its row arrives and again whenever the
-// query reruns over that row, and must have the same value each time.
+// Returns true if no key expression is volatile (like random()). A row's key is computed on arrival
+// and again whenever the query reruns over the row, and must have the same value each time.
 bool are_repeatable(const ExpressionList& keys) {
   return std::none_of(keys.begin(), keys.end(), [](const auto& key) { return key->IsVolatile(); });
 }
@@ -696,9 +695,9 @@ ExpressionList common_groups(const duckdb::LogicalAggregate& clause) {
   return keys;
 }
 
-// If all aggregates are counts or exact sums, which can be updated incrementally, returns their
-// result columns. An incremental update reuses the stored group key. It is therefore not used for
-// key types whose equal values can differ in form, such as 0.0 and -0.0.
+// Returns the result columns of the aggregates if all of them can be updated incrementally, and an
+// empty list if not. Only counts and exact sums qualify. An incremental update reuses the stored
+// group key, so the key must not have a type in which equal values can differ, as 0.0 and -0.0 do.
 std::vector<size_t> adjustable_sums(const duckdb::LogicalAggregate& clause) {
   const auto is_plain = [](const auto& key) {
     const duckdb::PhysicalType type = key->GetReturnType().InternalType();
@@ -888,8 +887,8 @@ Planner::Flow Planner::update(duckdb::LogicalOperator& clause) {
     case ClauseType::LOGICAL_DISTINCT:
       return partitions(clause, copy_of(clause.Cast<duckdb::LogicalDistinct>().distinct_targets));
     case ClauseType::LOGICAL_LIMIT: return partitions(clause, {});
-    // A projection or filter gets here only if it is volatile, as with now(). Its results are
-    // stored, because recomputing a row in order to retract it would give a different row.
+    // Only a volatile projection or filter, such as one that calls now(), gets here. Its output is
+    // stored, because a retraction must repeat the emitted row, which cannot be recomputed.
     case ClauseType::LOGICAL_PROJECTION:
     case ClauseType::LOGICAL_FILTER: return partitions(clause, names_of(*inputs[0]));
     case ClauseType::LOGICAL_UNION:
@@ -938,8 +937,8 @@ void Planner::add_keyed_input(duckdb::LogicalOperator& clause, const Expressions
   node.formats.push_back(format_of(input.types));
 }
 
-// Returns the keys of a set operation, with collations applied. For all other clauses, DuckDB's
-// binder has already applied them.
+// Returns the keys of a set operation, such as EXCEPT, with their collations applied. DuckDB's
+// binder applies collations to the keys of all other clauses, but not to these.
 Planner::Expressions Planner::keys_of_set(const duckdb::LogicalOperator& set,
                                           duckdb::LogicalOperator& input) const {
   Expressions keys = names_of(input);
@@ -962,9 +961,10 @@ duckdb::unique_ptr<duckdb::Expression> Planner::hash_of(Expressions values) cons
   return hash;
 }
 
-// Returns the state_ttl for state that is built from this node's rows: the longest TTL of its
-// source tables, or 0 (never expire) if any of them has no TTL. Windows on the way extend the TTL.
-// They emit rows only when they close, so in between even a busy key would look idle.
+// Returns the TTL for state that is built from this node's rows: the longest state_ttl of its
+// source tables, or 0 (never expire) if any of them has none. Each window between a source and this
+// node extends the TTL. A window emits nothing until it closes, so even a busy key looks idle for
+// that long.
 Time Planner::ttl_of(size_t node) const {
   const Node& one = nodes_[node];
   Time longest = one.kind == Node::Kind::kSource ? tables_.at(one.table).state_ttl : 0;
@@ -1119,8 +1119,9 @@ std::optional<int64_t> rank_limit(duckdb::LogicalOperator& clause,
   return std::nullopt;
 }
 
-// Returns the first ORDER BY column if it is ascending and is an event time or the bound of a
-// tumbling or sliding window. The watermark then tells when all earlier rows have arrived.
+// Returns the first ORDER BY column if it sorts by ascending time, so that the watermark tells when
+// all earlier rows have arrived. The column must be an event time or a window bound. The bounds of
+// session windows do not qualify.
 std::optional<duckdb::ColumnBinding> Planner::time_order(
     const duckdb::vector<duckdb::BoundOrderByNode>& orders) const {
   if (orders.empty() || orders[0].type != duckdb::OrderType::ASCENDING ||
@@ -1164,8 +1165,8 @@ std::optional<Planner::Flow> Planner::over(duckdb::LogicalOperator& clause) {
   const TimeColumn time = *times_.of(*column);
   node.windows = {{.column = input.add(*column, duckdb::LogicalType::TIMESTAMP)}};
   node.delay = time.kind == TimeColumn::Kind::kBegin ? time.size : 0;
-  // The operator numbers the rows in this extra column. Rows that it has emitted before get
-  // negative numbers: the window function uses them as context, and the filter below removes them.
+  // This extra column holds a row number, which is negative if the operator has already emitted the
+  // row. The window function needs such rows as input, but the filter below drops them afterwards.
   const duckdb::ColumnBinding position = own_column(2);
   input.add(position, duckdb::LogicalType::BIGINT);
 

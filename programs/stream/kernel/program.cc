@@ -43,8 +43,9 @@ void shift_times(duckdb::DataChunk& input, duckdb::ExpressionState&, duckdb::Vec
       });
 }
 
-// Replaces timestamp +/- constant interval by integer arithmetic. DuckDB uses calendar arithmetic,
-// which only months need. This matters because the watermark expression runs for every row.
+// Replaces timestamp +/- constant interval by integer arithmetic. DuckDB's calendar arithmetic is
+// slower, and is only needed for intervals with months. Speed matters because the watermark
+// expression runs for every row.
 void speed_up(duckdb::unique_ptr<duckdb::Expression>& expression) {
   duckdb::ExpressionIterator::VisitExpressionMutable<duckdb::BoundFunctionExpression>(
       expression,
@@ -152,7 +153,7 @@ void refuse_unsupported_call(const duckdb::Expression& expression) {
           "a query cannot use a sequence, because its rows would get different numbers after a "
           "restart");
     }
-    // A job executes plans directly, so DuckDB has no current statement that it could return.
+    // current_query() returns the running SQL statement, but a job runs plans, not statements.
     if (function.GetName() == "current_query") {
       throw duckdb::BinderException(expression, "a streaming query cannot call current_query()");
     }

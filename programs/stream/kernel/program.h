@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Programs: the compiled clauses of a query, which operators feed with batches.
+// The compiled clauses of a SQL query: Map, Chain and Query. Operators run them on batches of rows.
 #pragma once
 
 #include <algorithm>
@@ -14,8 +14,8 @@
 
 namespace quorate::stream::kernel {
 
-// A filter and a projection. Each input batch yields one output batch, which is visited unless it
-// is empty.
+// Map: a filter and a projection. push() turns one input batch into one output batch, and passes
+// the output to `visit` unless it is empty.
 class Map {
  public:
   struct Body;
@@ -24,7 +24,7 @@ class Map {
 
   [[nodiscard]] Status push(Batch& batch, const Visit& visit);
   // If the output column `column` is a plain copy of an input column, returns the index of that
-  // input column. Returns nullopt if it is computed, or if the map filters rows.
+  // input column. Returns nullopt if the output column is computed, or if this Map filters rows.
   [[nodiscard]] std::optional<size_t> handed_on(size_t column) const;
   [[nodiscard]] bool is_volatile() const;
 
@@ -32,7 +32,7 @@ class Map {
   const std::unique_ptr<Body> body_;
 };
 
-// Chain: a sequence of Maps, each of which feeds the next.
+// Chain: runs several Map objects in sequence. The output of each is the input of the next.
 class Chain {
  public:
   Chain() = default;
@@ -52,8 +52,8 @@ class Chain {
   std::vector<std::shared_ptr<Map>> maps_;
 };
 
-// A SQL query over all rows of one window, for clauses that need them together: joins, ranks,
-// sorting.
+// A SQL query over all rows of one window. It runs the clauses that cannot work batch by batch,
+// such as joins, ranking and sorting.
 class Query {
  public:
   struct Body;
@@ -68,16 +68,17 @@ class Query {
   const std::unique_ptr<Body> body_;
 };
 
-// Calls `visit` with the batch and two more columns, the begin and the end of its window.
+// Calls `visit` with the batch plus two appended columns, which hold the window bounds `begin` and
+// `end`.
 [[nodiscard]] Status with_window(Batch& batch, Time begin, Time end, const Visit& visit);
-// `greatest` is the running maximum of a BIGINT column. Updates it with this batch, and calls
-// `visit` with the rows of the batch that equal the maximum.
+// Updates `greatest`, the running maximum of the BIGINT column `column`, with this batch. Then
+// calls `visit` with the rows whose value in that column equals `greatest`.
 [[nodiscard]] Status greatest_rows(Batch& batch, size_t column, int64_t& greatest,
                                    const Visit& visit);
 // Calls `visit` with the batch minus its last two columns, which are the window's start and end.
 [[nodiscard]] Status without_window(Batch& batch, const Visit& visit);
-// Calls `visit` with a version of the batch in which the timestamps in `column` that are later than
-// `limit` are NULL.
+// Calls `visit` with a version of the batch that has NULL in `column` wherever the timestamp is
+// later than `limit`.
 [[nodiscard]] Status without_times_after(Time limit, Batch& batch, size_t column,
                                          const Visit& visit);
 // Calls `visit` with a version of the batch in which `shift` is added to the given timestamp

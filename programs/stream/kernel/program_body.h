@@ -26,8 +26,8 @@ namespace quorate::stream::kernel {
 void let_the_clock_run(duckdb::Connection& connection);
 // Appends the non-deterministic expressions of the plan, such as now() and random(), to `found`.
 void find_unrepeatable(const duckdb::LogicalOperator& clause, std::vector<std::string>& found);
-// Throws if the plan uses a sequence, because rows would get different numbers after a restart.
-// Also throws for current_query().
+// Throws if the plan uses an SQL sequence or current_query(). A sequence would give the same rows
+// different numbers after a restart.
 void refuse_unsupported_calls(const duckdb::LogicalOperator& clause);
 // Stops the optimizer from pushing STRUCT field access into scans. A source only provides whole
 // columns.
@@ -41,7 +41,7 @@ struct Map::Body {
        duckdb::vector<duckdb::unique_ptr<duckdb::Expression>> conditions,
        duckdb::vector<duckdb::unique_ptr<duckdb::Expression>> columns);
 
-  // The result is valid until the next run.
+  // The returned chunk is valid until the next call of run().
   duckdb::DataChunk* run(duckdb::DataChunk& input);
   [[nodiscard]] std::optional<size_t> handed_on(size_t column) const;
   [[nodiscard]] bool is_volatile() const { return is_volatile_; }
@@ -67,7 +67,8 @@ struct RowFormat::Body {
   return RowFormat(std::make_shared<const RowFormat::Body>(RowFormat::Body{std::move(types)}));
 }
 
-// The keys and functions of one GROUP BY, shared by all of its Groups.
+// The keys and aggregate functions of one GROUP BY. The Groups objects, which hold the aggregate
+// states of the individual windows, all share this description.
 struct Aggregation {
   duckdb::ClientContext& context;
   duckdb::vector<duckdb::LogicalType> keys;  // at least one; a constant if there is no GROUP BY
@@ -81,7 +82,7 @@ struct Aggregation {
   bool is_one_group = false;
 };
 
-// Returns two formats: that of the aggregation's results, and that of its states.
+// Returns two row formats: first for the aggregation's results, then for its intermediate states.
 [[nodiscard]] std::vector<RowFormat> formats_of(const Aggregation& aggregation);
 
 struct Query::Body {

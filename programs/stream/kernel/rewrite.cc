@@ -17,7 +17,7 @@ bool is_repeatable(const duckdb::LogicalOperator& clause) {
   return calls.empty();
 }
 
-// Returns true if the clause provides all columns that the condition uses.
+// Returns true if the plan operator `clause` outputs all columns that the condition uses.
 bool provides(duckdb::LogicalOperator& clause, const duckdb::Expression& condition) {
   const auto columns = clause.GetColumnBindings();
   bool has_all = true;
@@ -28,7 +28,7 @@ bool provides(duckdb::LogicalOperator& clause, const duckdb::Expression& conditi
   return has_all;
 }
 
-// Returns true if the condition uses any column of the clause.
+// Returns true if the condition uses any output column of the plan operator `clause`.
 bool uses(const duckdb::Expression& condition, duckdb::LogicalOperator& clause) {
   const auto columns = clause.GetColumnBindings();
   bool has_any = false;
@@ -111,8 +111,8 @@ bool move_into(Clause& clause, Condition& condition) {
   return provides(*clause->children[0], *condition) && move_into(clause->children[0], condition);
 }
 
-// Converts comparison joins without any comparison into generic joins, since DuckDB cannot run
-// them.
+// DuckDB can run a LogicalComparisonJoin only if at least one of its conditions is a comparison.
+// This replaces each inner join that breaks this rule with a LogicalAnyJoin.
 void mend_joins(Clause& clause) {
   for (Clause& child : clause->children) {
     mend_joins(child);
@@ -184,8 +184,8 @@ struct JoinTree {
     rating += best;
   }
 
-  // Returns the best rating_of() among the conditions that connect `next` to the inputs in
-  // `joined`.
+  // Scores `next` as the input to join after those in `joined`. The score is the highest
+  // rating_of() of any condition that connects `next` to those inputs.
   [[nodiscard]] int rate(const std::vector<Clause*>& joined, Clause* next) const {
     int best = 0;
     for (const Condition& condition : conditions) {
@@ -198,8 +198,8 @@ struct JoinTree {
     return best;
   }
 
-  // Chooses a join order greedily. Returns an empty list unless it scores higher than the current
-  // one.
+  // Chooses a join order greedily. Returns that order if it scores higher than the current order,
+  // and otherwise an empty list.
   [[nodiscard]] std::vector<Clause*> better_order() const {
     std::vector<Clause*> order = {inputs.front()};
     int sum = 0;
@@ -214,8 +214,8 @@ struct JoinTree {
   }
 };
 
-// Reorders inner joins to avoid cross products. That also reorders their columns, so it is skipped
-// if `is_positional` says that a parent clause selects columns by position.
+// Reorders inner joins to avoid cross products. Reordering changes the order of the output columns.
+// It is therefore skipped if a parent operator selects columns by position (`is_positional`).
 void order_joins(Clause& clause, bool is_positional) {
   JoinTree tree;
   tree.add(clause);

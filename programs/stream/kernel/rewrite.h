@@ -1,15 +1,15 @@
 // SPDX-License-Identifier: Apache-2.0
-// Rewrites that normalize a bound query, so that the planner has fewer cases to handle. DuckDB's
-// own rules are not used, because they would also push filters into stream scans and through the
-// window macros.
+// Functions that normalize a query's logical plan, so that the stream planner has fewer cases to
+// handle. DuckDB's optimizer has similar rules, but with an unwanted side effect: they push filters
+// into stream scans and through the window macros.
 #pragma once
 
 #include "programs/stream/kernel/duckdb.h"
 
 namespace quorate::stream::kernel {
 
-// Allows the optimizer to inline every deterministic CTE. Call it before the optimizer. The planner
-// computes equal copies only once.
+// Marks every deterministic CTE for inlining. Call this before DuckDB's optimizer runs. Inlining
+// duplicates no work, because the stream planner computes identical subplans only once.
 void inline_ctes(duckdb::LogicalOperator& clause);
 
 // Moves WHERE conditions into the inner joins below them, so that `FROM a, b WHERE a.k = b.k`

@@ -9,7 +9,8 @@
 namespace quorate::stream::kernel {
 namespace {
 
-// Replaces 128-bit integers by DECIMAL. Parquet lacks them, and DuckDB would round them to DOUBLE.
+// Replaces 128-bit integers by DECIMAL. Parquet has no 128-bit integer type, so DuckDB would round
+// such values to DOUBLE.
 duckdb::LogicalType with_decimals(const duckdb::LogicalType& whole) {
   return duckdb::TypeVisitor::VisitReplace(whole, [](const duckdb::LogicalType& type) {
     const bool is_huge =

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// Each value starts with a byte that is 0 for NULL. Other values continue with their raw bytes
-// (fixed-size types), a length and the text (strings), their fields (STRUCT), or DuckDB's sort key
-// (all other types).
+// The encoding of a value starts with one byte, which is 0 for NULL. For a non-NULL value, the rest
+// depends on the type. A fixed-size type is stored as raw bytes, a string as its length and text,
+// and a STRUCT as its fields. All other types are stored as DuckDB's sort key.
 #include "programs/stream/kernel/row_format.h"
 
 #include <algorithm>

@@ -32,16 +32,17 @@ class RowFormat {
   std::shared_ptr<const Body> body_;
 };
 
-// SumChange: the encoded aggregate results of one group, computed separately over its previous
-// rows, the added rows and the removed rows.
+// SumChange: the input for updating the aggregates of one GROUP BY group incrementally. It holds
+// encoded aggregate results for the previous rows, for the added rows and for the removed rows.
 struct SumChange {
   std::vector<std::string_view> before;
   std::vector<std::string_view> added;
   std::vector<std::string_view> removed;
 };
 // Returns the group's new result row: before + added - removed. `sums` lists the columns with
-// counts or exact sums; all others are keys. Returns "" if the keys differ, or if a sum overflows
-// or may have become NULL. The caller must then recompute the group from its rows.
+// counts or exact sums; all others are keys. Returns "" if the caller must recompute the group from
+// its rows. That happens in three cases: the inputs have different keys, a sum overflows, or a sum
+// may have become NULL.
 [[nodiscard]] Result<std::string> adjust_sums(const RowFormat& format,
                                               const std::vector<size_t>& sums,
                                               const SumChange& change);
@@ -56,7 +57,8 @@ struct SumChange {
 [[nodiscard]] std::vector<uint64_t> numbers_in(const Batch& batch, size_t column);
 [[nodiscard]] std::vector<bool> flags_in(const Batch& batch, size_t column);
 
-// These call `visit` with the batch plus one column: a constant BOOLEAN, or consecutive BIGINTs.
+// These append a column to the batch and pass the result to `visit`. with_flag() appends the
+// constant `flag`. with_numbers() appends consecutive BIGINTs that start at `first`.
 [[nodiscard]] Status with_flag(Batch& batch, bool flag, const Visit& visit);
 [[nodiscard]] Status with_numbers(Batch& batch, int64_t first, const Visit& visit);
 

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// An incremental snapshot of Rows first lists the remove() calls since the previous snapshot, each
-// as a count and delta-encoded row indexes. The new rows follow, if there are any.
+// An incremental snapshot of Rows records the changes since the previous snapshot: first the
+// remove() calls, then any new rows. Each remove() call is stored as the number of removed rows,
+// followed by their delta-encoded indexes.
 #include <algorithm>
 #include <utility>
 
@@ -55,7 +56,8 @@ void write_removals(const std::vector<std::vector<uint64_t>>& removals, Writer& 
   }
 }
 
-// Replays one remove() call: reads its row indexes, and erases those entries from `numbers`.
+// Replays one Rows::remove() call that a snapshot has recorded. `numbers` has one element per row.
+// Reads the positions of the removed rows, and erases the elements at those positions.
 void apply_removal(Reader& reader, std::vector<uint64_t>& numbers) {
   uint64_t place = 0;
   for (uint64_t left = reader.count(1); left > 0; --left) {

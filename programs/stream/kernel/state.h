@@ -40,12 +40,12 @@ using Produce = std::function<Status(const Visit& visit)>;
   return Status(Reason::kShortOfMemory).saying("the job needs more memory than its limit");
 }
 
-// Scope: what a snapshot contains: the full state, the changes since the previous snapshot, or
-// nothing. Even a kNothing snapshot resets the point from which changes are counted.
+// Selects what a snapshot contains: the full state, the changes since the previous snapshot, or
+// nothing. A kNothing snapshot still counts as the previous snapshot for the next kChanges.
 enum class Scope : uint8_t { kAll, kChanges, kNothing };
 
-// Snapshot: serializes the state as of a barrier. It is called once, on any thread, and must return
-// before the engine is destroyed.
+// A function that serializes the state as it was at a checkpoint barrier. It is called once, on any
+// thread, and must return before the engine is destroyed.
 using Snapshot = std::function<Result<std::string>()>;
 
 // A full snapshot and the incremental snapshots after it, oldest first. If several of these
@@ -65,7 +65,8 @@ class Rows {
   [[nodiscard]] Status push(Batch& batch);
   [[nodiscard]] Status each(const Visit& visit) const;
   void clear();
-  // Moves rows into `removed`. For each batch, `pick` returns their indexes in ascending order.
+  // remove() moves the rows that `pick` selects into `removed`. `pick` is called for each batch,
+  // and must return the indexes of the selected rows in ascending order.
   using Pick = std::function<std::vector<uint32_t>(const Batch&)>;
   [[nodiscard]] Status remove(const Pick& pick, Rows& removed);
 
@@ -80,8 +81,8 @@ class Rows {
   std::unique_ptr<duckdb::ColumnDataCollection> rows_;
   bool is_new_ = true;  // no snapshot since construction or clear()
   uint64_t saved_ = 0;  // number of leading rows that earlier snapshots contain
-  // For each remove() since the last snapshot: the indexes of the saved rows that it removed,
-  // ascending.
+  // The removals that the next snapshot must record, with one list per call of remove(). A list has
+  // the ascending indexes of the removed rows that an earlier snapshot contains.
   std::vector<std::vector<uint64_t>> removals_;
 };
 
@@ -94,8 +95,9 @@ class StateTable;
 // Returns an empty collection for the rows of Groups::finish().
 [[nodiscard]] Rows results_of(const Aggregation& aggregation);
 
-// Merges aggregate states in the format of Groups::drain(). Calls `results` with the keys and
-// values of all groups, and then `states` with their merged states.
+// Merges intermediate aggregate states, as produced by Groups::drain(), by group key. First calls
+// `results` with each group's keys and final values. Then calls `states` with the merged
+// intermediate states.
 [[nodiscard]] Status merge_states(const Aggregation& aggregation, const Produce& states_in_order,
                                   const Visit& results, const Visit& states);
 
@@ -107,9 +109,9 @@ class Groups {
   static constexpr size_t kParts = 64;
   // Merging this many rows takes about two milliseconds.
   static constexpr size_t kRowsPerStep = 65'536;
-  // A sliding window is computed by merging its panes (time slices). If the panes average at least
-  // this many rows, the merge is split into steps by hash partition. For smaller panes, the fixed
-  // cost per partition would at least double the total time.
+  // A sliding window is computed by merging its panes (time slices). The merge is split into steps
+  // by hash partition only if the average pane has at least this many rows. For smaller panes, the
+  // fixed cost per partition would at least double the total time.
   static constexpr size_t kRowsToDivide = 16'384;
 
   // `expected` estimates the number of groups. `is_shared` means that the groups will be merged
@@ -129,9 +131,9 @@ class Groups {
   [[nodiscard]] Status push(Batch& batch);
   // Merges a copy of the parts [first, end) of `other` into this object.
   [[nodiscard]] Status merge(Groups& other, size_t first = 0, size_t end = kParts);
-  // Splits the groups into their hash partitions now, so that the first merge() of a range of
-  // partitions does not have to. It may run on another thread if no other thread uses the object
-  // meanwhile.
+  // Splits the groups into their hash partitions in advance. Without this call, the first merge()
+  // of a range of partitions does the splitting. It may run on another thread if no other thread
+  // uses the object meanwhile.
   [[nodiscard]] Status divide();
   // Each snapshot moves the updated groups out of the active hash table, and finish() must merge
   // them back. Returns true if there are so many that finish() would be slow; see gather().

@@ -14,13 +14,15 @@ using duckdb::FlatVector;
 using duckdb::Vector;
 using duckdb::VectorOperations;
 
-// Uses the plain allocator, because DuckDB's buffer manager would take at least 256 KiB per part.
+// Creates an empty row collection. It uses the plain allocator, because DuckDB's buffer manager
+// would allocate at least 256 KiB for each collection.
 duckdb::unique_ptr<ColumnDataCollection> make_collection(duckdb::ClientContext& context,
                                                          const StateTable::Types& types) {
   return duckdb::make_uniq<ColumnDataCollection>(duckdb::Allocator::Get(context), types);
 }
 
-// Partitions rows by hash. Rows with the same key may be reordered.
+// Sorter: distributes rows over Groups::kParts partitions ("parts") by the hash of their key. Rows
+// with the same key may be reordered.
 class Sorter final : public duckdb::PartitionedColumnData {
  public:
   // `parts` are the existing parts to append to. The list may be empty.

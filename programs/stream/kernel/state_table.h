@@ -45,7 +45,8 @@ class StateTable {
   // Like exported(), but partitioned into Groups::kParts collections. The table stays partitioned
   // from now on.
   const Collections& parts();
-  // Adds a copy of exported rows.
+  // Copies rows in the format of exported() into this table. Unlike combine(), this may postpone
+  // merging the rows that have equal keys.
   void import(const duckdb::ColumnDataCollection& rows);
   // Merges exported rows directly into the hash table.
   void combine(duckdb::DataChunk& rows);
@@ -56,12 +57,13 @@ class StateTable {
 
   // Merges all exported groups back into the hash table. scan() does this implicitly.
   void gather();
-  // Calls visit(keys, values) for all groups, while it returns true.
+  // scan() calls visit(keys, values) for all groups, and stops early if `visit` returns false.
   using Visitor = std::function<bool(duckdb::DataChunk& keys, duckdb::DataChunk& values)>;
   void scan(const Types& results, const Visitor& visit);
 
   [[nodiscard]] size_t groups() const { return table_ ? table_->Count() : 0; }
-  // Like groups(), plus the exported rows, among which a key may repeat.
+  // The number of groups in the hash table plus those in columnar form (see exported()). A key may
+  // be counted more than once.
   [[nodiscard]] size_t rows() const { return groups() + exported_rows(); }
   [[nodiscard]] size_t bytes() const;
   [[nodiscard]] bool empty() const { return rows() == 0; }
@@ -88,8 +90,8 @@ class StateTable {
   const Types arguments_;
   const duckdb::vector<duckdb::BoundAggregateExpression*> functions_;
   duckdb::unique_ptr<HashTable> table_;
-  // The groups that were moved out of table_, in columnar form; they are older than those in it.
-  // There is one collection, or one per part after parts() was called.
+  // The older groups, which were moved out of table_ into columnar form. There is one collection,
+  // or one per part after parts() was called.
   Collections exported_;
   size_t merged_rows_ = 0;  // size of exported_ when it last had no duplicate keys
   size_t expected_ = 0;

@@ -101,8 +101,8 @@ std::optional<timestamp_t> common_begin(DataChunk& input) {
   return is_common ? std::optional(timestamp_t(begin)) : std::nullopt;
 }
 
-// Optimized for the common cases: the whole batch is in one window, or a row is in the same window
-// as the previous row.
+// Computes the start of each row's window. Two common cases are fast: the whole batch is in one
+// window, or a row is in the same window as the previous row.
 void window_begin(DataChunk& input, ExpressionState&, Vector& result) {
   if (const auto begin = common_begin(input)) {
     result.Reference(duckdb::Value::TIMESTAMP(*begin), duckdb::count_t(input.size()));
@@ -139,8 +139,9 @@ void is_time(DataChunk& input, ExpressionState&, Vector& result) {
       input.data[0], result, [](timestamp_t time) { return time.IsFinite(); });
 }
 
-// Returns the list of the starts of all sliding windows that contain a pane. This runs only for
-// ordinary tables. For streams, Planner::panes() replaces the call.
+// Lists the start times of all sliding windows that contain a given pane (a time slice as long as
+// the slide). This function runs only for ordinary tables. For streams, Planner::panes() replaces
+// the call.
 void window_begins(DataChunk& input, ExpressionState&, Vector& result) {
   for (duckdb::idx_t row = 0; row < input.size(); ++row) {
     const duckdb::Value pane = input.GetValue(0, row);
@@ -241,16 +242,16 @@ std::optional<TimeColumn> WindowColumns::of(const duckdb::Expression& expression
           "table's option watermark");
     }
     const Time slide = constant_length(*call->GetChildren()[1]);
-    // A window can be applied to the start or end column of an earlier window. The earlier window
-    // emits its rows only when it closes. They arrive in time only if the new window that they fall
-    // into does not close sooner.
+    // Windows can be nested: an outer window may use the start or end column of an inner window as
+    // its time. The inner window emits its rows only when it closes. So the outer window must not
+    // close before the inner window does, or those rows would be late.
     const bool is_in_time =
         time->kind == TimeColumn::Kind::kEvent ||
         (time->names_window() && !time->names_session() &&
          (time->kind == TimeColumn::Kind::kEnd || (!time->is_sliding && slide % time->size == 0)));
     if (!is_in_time) {
-      // The rows could arrive after the new window has closed. So treat its start as an ordinary
-      // column and not as a window bound.
+      // Rows could arrive after the outer window has closed. So treat the outer window's start as
+      // an ordinary column, not as a window bound.
       return std::nullopt;
     }
     return TimeColumn{TimeColumn::Kind::kBegin, slide, slide,
@@ -306,9 +307,9 @@ bool WindowColumns::names_window(const duckdb::Expression& expression) const {
   return time && time->names_window();
 }
 
-// For session windows, `keys` must include either the session's end, or both its start and its key.
-// The end is enough, because sessions that end together are emitted together. The start alone is
-// not, because sessions of different keys may start together but end at different times.
+// Returns true if rows with equal `keys` belong to windows that close at the same time. For session
+// windows, the end column guarantees that. The start column does so only together with the
+// session's key, because sessions of different keys may start together but end at different times.
 bool WindowColumns::close_together(
     const duckdb::vector<duckdb::unique_ptr<duckdb::Expression>>& keys) const {
   bool has_begin = false;
@@ -345,8 +346,8 @@ bool WindowColumns::joins_by_window(const duckdb::LogicalComparisonJoin& join) c
          std::any_of(join.conditions.begin(), join.conditions.end(), compares_windows);
 }
 
-// For each of `expressions` that just copies a time column, records that the corresponding output
-// column of the clause is such a time column too.
+// Tracks time columns (such as the event time or window_start) through `clause`. If expression i
+// only copies a time column, output column i is recorded as the same kind of time column.
 void WindowColumns::hand_on(
     duckdb::LogicalOperator& clause,
     const duckdb::vector<duckdb::unique_ptr<duckdb::Expression>>& expressions) {
@@ -358,8 +359,8 @@ void WindowColumns::hand_on(
   }
 }
 
-// Marks the time columns that an outer join can set to NULL. Unmatched rows of all windows have
-// that same NULL, so such a column no longer identifies a window.
+// Marks the time columns that an outer join can set to NULL. Such a column no longer identifies a
+// window, because it is NULL in every unmatched row, whichever window the row came from.
 void WindowColumns::mark_optional(duckdb::LogicalComparisonJoin& join) {
   using duckdb::JoinType;
   const JoinType type = join.join_type;
@@ -390,7 +391,8 @@ bool WindowColumns::are_apart(duckdb::LogicalOperator& clause, const IsInput& is
     case duckdb::LogicalOperatorType::LOGICAL_ORDER_BY: return true;
     case duckdb::LogicalOperatorType::LOGICAL_PROJECTION:
       hand_on(clause, clause.expressions);
-      // A projection that assigns rows to a new window cannot be part of a per-window query.
+      // If the projection assigns rows to new windows, the query cannot be computed separately for
+      // each window of its input.
       return std::none_of(clause.expressions.begin(), clause.expressions.end(),
                           [](const auto& one) { return begins_window(*one); });
     case duckdb::LogicalOperatorType::LOGICAL_AGGREGATE_AND_GROUP_BY: {

@@ -15,7 +15,8 @@ namespace quorate::stream::kernel {
 struct TimeColumn {
   enum class Kind {
     kEvent,  // the event time; `size` is then how long a join keeps the row
-    // An event time whose row was delayed, as by a join. The watermark may have passed it already.
+    // The event time of a row that an operator, such as a join, has held back. This time may
+    // already be behind the watermark.
     kLater,
     kBegin,
     kEnd,
@@ -23,12 +24,12 @@ struct TimeColumn {
   };
   Kind kind = Kind::kEvent;
   Time size = 0;  // for kBegin and kEnd, the window's length; 0 for a session
-  // If this is less than `size`, rows have not yet been copied into their sliding windows, and the
-  // column identifies a pane (one slice of a window). After Planner::expand(), it identifies the
-  // window.
+  // For sliding windows, each row is first assigned to a pane (one slice of a window). At that
+  // stage, `slide` is less than `size`, and the column identifies the pane. Planner::expand() then
+  // copies each row into all its windows, after which the column identifies the window.
   Time slide = 0;
-  // Identifies the window. A row can be in several, if one window is applied to the result of
-  // another. The start and end columns of a window have the same identifier.
+  // Identifies the window to which this column belongs, and is equal for its start and end columns.
+  // A row has columns of several windows if a query applies a window to an already windowed result.
   std::string window = {};
   bool is_optional = false;  // an outer join may have replaced it by NULL
   bool is_sliding = false;   // windows overlap, so their starts are not multiples of the size
@@ -41,8 +42,8 @@ struct TimeColumn {
 class WindowColumns {
  public:
   void set(const duckdb::ColumnBinding& column, const TimeColumn& time) { times_[column] = time; }
-  // Among `columns`, keeps only the bounds of `window` as window bounds. The bounds of other
-  // windows become ordinary columns.
+  // Turns each of `columns` that is the start or end of a window other than `window` into an
+  // ordinary column.
   void keep_only(const std::string& window, const duckdb::vector<duckdb::ColumnBinding>& columns);
   [[nodiscard]] std::optional<TimeColumn> of(const duckdb::ColumnBinding& column) const;
   // Classifies a column reference or a call of a window function. Throws if the window is not based
@@ -51,8 +52,8 @@ class WindowColumns {
   // Like of(), but returns nullopt unless the expression is a plain column reference.
   [[nodiscard]] std::optional<TimeColumn> of_column(const duckdb::Expression& expression) const;
   [[nodiscard]] bool is_event_time(const duckdb::ColumnBinding& column) const;
-  // Returns true if the expression computes a value from a column that still identifies a pane (see
-  // TimeColumn::slide), instead of just copying that column.
+  // Returns true if the expression uses a pane's bound in a computation; a plain copy does not
+  // count. A pane is one slice of a sliding window (see TimeColumn::slide).
   [[nodiscard]] bool computes_with_pane(const duckdb::Expression& expression) const;
 
   // Returns true if `keys` include a window bound, so that all rows with equal keys belong to one
@@ -61,8 +62,9 @@ class WindowColumns {
       const duckdb::vector<duckdb::unique_ptr<duckdb::Expression>>& keys) const;
   [[nodiscard]] bool joins_by_window(const duckdb::LogicalComparisonJoin& join) const;
 
-  // Returns true if running the clause for each window separately gives the same result as running
-  // it over all rows. `is_input` identifies the clauses at which the check stops.
+  // are_apart() returns true if running the subplan `clause` for each window separately gives the
+  // same result as running it over all rows. The check does not descend into operators for which
+  // `is_input` returns true.
   using IsInput = std::function<bool(const duckdb::LogicalOperator&)>;
   [[nodiscard]] bool are_apart(duckdb::LogicalOperator& clause, const IsInput& is_input);
 
@@ -95,7 +97,7 @@ struct Shift {
 [[nodiscard]] bool is_null_safe(const duckdb::LogicalComparisonJoin& join);
 [[nodiscard]] bool is_in_all_sets(const duckdb::LogicalAggregate& clause, size_t group);
 
-// A call of session(): the time, the gap and the key.
+// The arguments of a call of the SQL function session().
 struct Session {
   const duckdb::Expression& time;
   Time gap;
@@ -111,8 +113,8 @@ void refuse_sessions(const duckdb::LogicalOperator& clause);
 // Registers tumble(table, time, size), hop(table, time, slide, size) and session(table, time, gap,
 // key), and the marker functions by which the planner recognizes their columns.
 void add_window_functions(duckdb::Connection& connection);
-// Makes a view call its own copies of these macros. Otherwise DuckDB would report infinite
-// recursion for a window over a view that uses the same macro. `copies` counts the copies.
+// Gives a view its own copies of the window macros, such as tumble(). If a query and a view that it
+// reads used the same macro, DuckDB would report infinite recursion. `copies` counts the copies.
 void copy_window_macros(duckdb::Connection& connection, duckdb::QueryNode& view, size_t& copies);
 
 }  // namespace quorate::stream::kernel

@@ -83,9 +83,9 @@ Status AggregateOperator::on_time(Time time) {
   while (!panes_.empty() && first_open() <= time - window_.size) {
     // The previous window is still closing. Only one closes at a time, so finish it now.
     if (is_behind()) {
-      // Also pass the end of that window downstream as the watermark. While the job works off a
-      // backlog, some window is always closing, so downstream operators would otherwise never see
-      // the watermark advance.
+      // Close the previous window, and send its end time downstream as the watermark. The watermark
+      // cannot wait until no window is closing: while the job works off a backlog, that moment
+      // never comes.
       const Time end = (closing_ ? closing_->begin : gathering_->begin) + window_.size;
       RETURN_IF_ERROR(close_now());
       RETURN_IF_ERROR(tell_time(end));
@@ -177,7 +177,8 @@ Status AggregateOperator::close_part() {
 }
 
 Status AggregateOperator::give(Closing window) {
-  // Drop the window's first pane and all older ones, which no later window contains.
+  // Drop the panes (time slices) up to and including the window's first. No later window needs
+  // them.
   panes_.erase(panes_.begin(), panes_.upper_bound(window.begin));
   RETURN_IF_ERROR(window.results.each([&](Batch& rows) {
     return kernel::with_window(rows, window.begin, window.begin + window_.size,

@@ -6,9 +6,10 @@
 //            [   window     ]           a window merges copies of its panes when it closes
 //                 [   window     ]
 //
-// A tumbling window is one pane, which is finalized without a copy. Checkpoints move groups out of
-// the pane's hash table. If many were moved, a background thread merges them back before the window
-// is emitted. The next checkpoint waits for that thread, but rows are still processed.
+// A tumbling window has only one pane, so its results are computed without a copy. Taking a
+// checkpoint moves a pane's groups out of its hash table, and they must be merged back before the
+// window is emitted. If there are many, a background thread merges them. New rows are processed
+// meanwhile, but the next checkpoint waits for that thread.
 //
 // A sliding window with many groups closes in steps, and new rows are processed between the steps.
 // First, a background thread hash-partitions the groups of each pane (kernel/state.h). Then each
@@ -30,8 +31,9 @@ namespace quorate::stream {
 
 class AggregateOperator final : public Operator {
  public:
-  // `greatest` optionally names a result column. The operator may then drop all result rows except
-  // those in which that column has its maximum within the window.
+  // `greatest` enables an optimization for queries that need only the top rows of each window. It
+  // is the index of a result column. The operator may drop the rows in which that column is below
+  // the window's maximum.
   AggregateOperator(std::shared_ptr<const kernel::Aggregation> aggregation, kernel::Window window,
                     std::optional<size_t> greatest)
       : Operator(1), aggregation_(std::move(aggregation)), window_(window), greatest_(greatest) {}
@@ -67,8 +69,8 @@ class AggregateOperator final : public Operator {
     std::future<Status> divided = {};  // valid while the partitioning thread may use the panes
   };
 
-  // A tumbling window that has closed, while another thread merges its groups into one hash table.
-  // Rows that arrive for it now are late.
+  // A tumbling window that has closed but is not emitted yet, because a background thread is still
+  // merging its groups into one hash table. New rows for this window count as late.
   struct Gathering {
     Time begin = 0;
     kernel::Groups groups;

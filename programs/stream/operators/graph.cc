@@ -127,8 +127,8 @@ struct SavedOperator {
   SavedState state;
 };
 
-// For each operator, the format has its watermarks, its scalar values and the number of its
-// sections (see SavedState), followed by the key and the snapshot of each section.
+// Serializes the state of all operators. For each operator, it writes the watermarks, the scalar
+// values, the number of sections (see SavedState), and then each section's key and snapshot.
 Result<std::string> to_bytes(const std::vector<SavedOperator>& operators) {
   std::string bytes;
   Writer writer(bytes);
@@ -187,8 +187,8 @@ Result<std::vector<FoundOperator>> read_states(const std::vector<std::string_vie
 }  // namespace
 
 Graph::Graph(const kernel::Plan& plan, Operator& sink, Time grain) {
-  // Compute the greatest common divisor of all window slides, so that every window ends at a
-  // multiple of it. LookupOperator never buffers rows across such a time.
+  // LookupOperator must not buffer rows past the end of a window, and stops buffering at every
+  // multiple of `grain`. So make `grain` a common divisor of all window slides.
   for (const kernel::Node& node : plan.nodes) {
     grain = node.windows.empty() ? grain : std::gcd(grain, node.windows.front().slide);
   }
@@ -206,8 +206,8 @@ Graph::Graph(const kernel::Plan& plan, Operator& sink, Time grain) {
   }
   operators_.back()->connect(sink, 0);
   last_ = operators_.size() - 1;
-  // Skip the projections at the end, so that is_done() asks an operator that can finish early, such
-  // as a LIMIT.
+  // is_done() asks the operator last_ whether the query has finished early, as after a LIMIT. A
+  // projection cannot tell, so skip the projections at the end of the plan.
   while (plan.nodes[last_].kind == kernel::Node::Kind::kMap) {
     last_ = plan.nodes[last_].inputs[0];
   }
@@ -300,8 +300,8 @@ std::vector<Work> Graph::take_work() const {
   return work;
 }
 
-// The operators only capture their state here. The returned function serializes it later, while the
-// graph keeps running.
+// Captures the state of all operators without serializing it. The returned function serializes that
+// state later, while the graph keeps running.
 Result<kernel::Snapshot> Graph::snapshot(Scope scope) const {
   std::vector<SavedOperator> saved;
   for (const auto& one : operators_) {
@@ -354,7 +354,7 @@ Result<std::string> Graph::join_states(const std::vector<std::string_view>& stat
     result.time = one.time;
     result.state.values = one.state.values;
     for (const auto& [section, pieces] : one.state.sections) {
-      // The pointers refer to `found`, which is still alive when to_bytes() calls this function.
+      // The lambda captures pointers into `found`, which outlives the call of to_bytes() below.
       result.state.sections[section] = [this, i, key = &section, of_section = &pieces] {
         return operators_[i]->join_pieces(*key, *of_section);
       };

@@ -14,12 +14,14 @@ namespace quorate::stream {
 
 class Graph {
  public:
-  // The result goes to `sink`. The plan and the sink must outlive the graph. If other queries read
-  // the result as a materialized view, all their windows must end at multiples of `grain`.
+  // The result goes to `sink`. The plan and the sink must outlive the graph. `grain` is a time
+  // interval, needed if other queries read the result as a materialized view. All windows of those
+  // queries must end at multiples of `grain`, so that this graph can flush buffered rows before a
+  // window ends.
   Graph(const kernel::Plan& plan, Operator& sink, Time grain = 0);
 
-  // Also sends the result to `source`, an input operator of another graph. `source` must stay alive
-  // while this graph runs.
+  // Sends the result to `source`, an input operator of another graph, in addition to the sink.
+  // `source` must stay alive while this graph runs.
   void share_with(Operator& source) const { operators_.back()->connect(source, 0); }
 
   // Returns the operator that receives the rows of a table, or null if the plan does not read it.
@@ -27,7 +29,8 @@ class Graph {
   [[nodiscard]] bool has_source() const { return !sources_.empty(); }
   [[nodiscard]] uint64_t late_rows() const;
   [[nodiscard]] uint64_t timeless_rows() const;
-  // Returns the rows and the time of each operator since the last call, indexed by plan node.
+  // Returns how many rows each operator has received and how much time it has spent since the last
+  // call, indexed by plan node.
   [[nodiscard]] std::vector<Work> take_work() const;
   // Each of the next six functions calls the Operator method of the same name on all operators.
   [[nodiscard]] bool is_behind() const;
@@ -41,8 +44,8 @@ class Graph {
   [[nodiscard]] bool is_done() const { return operators_[last_]->is_done(); }
   // Returns the memory usage of each operator, indexed by plan node.
   [[nodiscard]] std::vector<size_t> bytes() const;
-  // Runs the queries that read only ordinary tables, and so emit all their rows at the start. After
-  // a restore, those that have already run do nothing.
+  // Runs the queries that read no stream, only ordinary tables. Such a query emits all its rows at
+  // once. After a restore, a query that had already run emits nothing.
   [[nodiscard]] Status begin() const;
   // Signals the end of input to all sources.
   [[nodiscard]] Status end_inputs() const;
@@ -54,10 +57,11 @@ class Graph {
   // Merges the output of save() into a graph of the same plan. The first state must be a full one.
   // The others are incremental, oldest first.
   [[nodiscard]] Status restore(const std::vector<std::string_view>& states);
-  // Compacts these states into one full state. It may run on another thread while the graph keeps
-  // running.
+  // Compacts a full state and the incremental states after it into one full state. This function
+  // may be called on another thread while the graph keeps running.
   [[nodiscard]] Result<std::string> join_states(const std::vector<std::string_view>& states) const;
-  // Visits the rows that the operator of this node stores for an input.
+  // Exports operator state: passes to `visit` the rows that the operator of plan node `node` stores
+  // for its input number `input`.
   [[nodiscard]] Status show(size_t node, size_t input, const Operator::ShowRows& visit) const {
     return operators_[node]->show(input, visit);
   }

@@ -12,9 +12,9 @@ namespace {
 // The pause between two runs of the join, as a multiple of the last run's duration. New rows are
 // buffered meanwhile. Joining thus takes about a quarter of the job's time.
 constexpr int kRestPerJoin = 3;
-// The join runs early once the number of buffered rows reaches both this limit and the number of
-// stored rows. Otherwise, during a backlog, each run would be followed by a longer pause, which
-// would buffer even more rows for the next run.
+// The pause between two runs of the join ends early once the number of buffered rows reaches both
+// this limit and the number of stored rows. This keeps pauses from growing during a backlog, when a
+// longer pause means more buffered rows, a longer run, and so an even longer pause.
 constexpr size_t kWaitingRowsMax = 32'768;
 constexpr size_t kLookupRowsMax = 131'072;
 
@@ -148,8 +148,8 @@ Status JoinOperator::forget() {
     std::vector<kernel::Rows> old = query_->make_inputs();
     forgotten_to_[side] = now() - keep;
     if (side == 1 && node_.versions) {
-      // The versions of a key must stay in time order. So the newest expired version, which is
-      // still needed, is stored before the unexpired versions.
+      // Each key keeps its newest expired version, because left rows can still match it. Store that
+      // version before the unexpired versions, so that they all stay in time order.
       auto recent = versions();
       RETURN_IF_ERROR(recent);
       RETURN_IF_ERROR(take_before(forgotten_to_[side], side, *recent, old[side]));

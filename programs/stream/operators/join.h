@@ -12,15 +12,14 @@
 
 namespace quorate::stream {
 
-// JoinOperator joins two streams. It joins the new rows of each side with all stored rows of the
-// other side, and then stores them. New rows are buffered for a while, since each run reads all
-// stored rows.
+// JoinOperator joins two streams. The new rows of each side are joined with all stored rows of the
+// other side, and are then stored too. Each run of the join reads all stored rows, so new rows are
+// buffered for a while and joined together.
 class JoinOperator final : public Operator {
  public:
-  // `node.windows` gives the event time column and the retention of each side. With
-  // `node.left_waits`, a left row is only joined once the watermark has passed it. All its matches
-  // have arrived by then, so right rows never need to be joined with earlier left rows. The node
-  // must outlive the operator.
+  // `node.windows` gives the event time column and the retention of each side. If `node.left_waits`
+  // is set, a left row is joined only once the watermark has passed it. All matching right rows
+  // have arrived by then, so each left row is joined just once. `node` must outlive the operator.
   explicit JoinOperator(const kernel::Node& node)
       : Operator(2),
         node_(node),
@@ -56,8 +55,8 @@ class JoinOperator final : public Operator {
   using Clock = std::chrono::steady_clock;
 
   [[nodiscard]] Status on_time(Time time) override;
-  // Holds back the output watermark, so that a downstream join does not discard the matches of rows
-  // that are still buffered here.
+  // Holds back the output watermark while rows are buffered here. If the watermark ran ahead, a
+  // downstream join could discard stored rows that the buffered rows still have to match.
   [[nodiscard]] Time done_to() const override { return before(joined_to_, node_.delay); }
   [[nodiscard]] static Time before(Time time, Time length) {
     return time == kernel::kBeginOfTime || time == kernel::kEndOfTime ? time : time - length;
@@ -72,8 +71,8 @@ class JoinOperator final : public Operator {
   // For a temporal join: converts the stored changes of the right table into row versions.
   [[nodiscard]] Result<kernel::Rows> versions() const;
   [[nodiscard]] Status forget();
-  // For an ASOF join: finds the newest row of each key among the expired right rows `old`, and puts
-  // it back into the state, because future left rows can still match it.
+  // For an ASOF join: `old` holds the expired rows of the right input. The newest row of each key
+  // goes back into the state, because future left rows can still match that row.
   [[nodiscard]] Status keep_newest(const kernel::Rows& old);
 
   const kernel::Node& node_;
@@ -92,8 +91,8 @@ class JoinOperator final : public Operator {
 // JoinOperator. The buffer is flushed before a checkpoint, so there is no state to save.
 class LookupOperator final : public Operator {
  public:
-  // All windows of the query end at multiples of `grain`. The buffer is flushed before the
-  // watermark passes such a time, so buffering never makes a row late for a downstream window.
+  // Buffering must not make a row late for a downstream window. All windows of the query end at
+  // multiples of `grain`, so the buffer is flushed before the watermark passes each multiple.
   LookupOperator(const kernel::Node& node, Time grain)
       : Operator(1),
         is_ordered_(node.is_ordered),

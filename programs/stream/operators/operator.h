@@ -2,8 +2,9 @@
 // Operator: one node of a running query. It receives batches and watermarks on numbered inputs, and
 // passes its output to the downstream operators synchronously, on the same thread.
 //
-// No data is in flight between two batches, so a barrier is simply a point at which every operator
-// saves its state. Saved state can be merged into another instance of the same operator.
+// Between two batches, no rows are in flight between operators. So a checkpoint barrier is simply a
+// moment between batches at which every operator saves its state. Saved state can be merged into
+// another instance of the same operator.
 #pragma once
 
 #include <chrono>
@@ -36,7 +37,7 @@ class Keys {
   [[nodiscard]] Hot hottest() const;
 
  private:
-  // Only this many distinct keys are counted. A hot key almost certainly appears before the limit.
+  // Only the first kKeysMax distinct keys are counted. A hot key is almost certainly among them.
   static constexpr size_t kKeysMax = 1'000;
   static constexpr uint64_t kRowsLeast = 50;
   std::map<std::string, uint64_t> rows_;
@@ -78,7 +79,8 @@ using kernel::Time;
 
 // SavedState: the state of an operator for a checkpoint. `values` holds a few scalars and is always
 // saved in full. Large data, such as the groups of one window, is split into `sections` that are
-// saved incrementally (kernel/state.h). A section that a later state lacks has been deleted.
+// saved incrementally (kernel/state.h). To delete a section, an operator omits it from its next
+// SavedState.
 struct SavedState {
   // Each operator defines its own keys, for example {start of the window, number of the input}.
   using Key = std::pair<Time, size_t>;
@@ -106,14 +108,14 @@ class Operator {
   Operator(const Operator&) = delete;
   Operator& operator=(const Operator&) = delete;
 
-  // Sends the output of this operator to an input of `next`, which must outlive it.
+  // Connects this operator's output to an input of `next`. `next` must outlive this operator.
   void connect(Operator& next, size_t input) { next_.emplace_back(&next, input); }
 
   [[nodiscard]] virtual Status push(size_t input, Batch& batch) = 0;
   // Calls push(), and adds the row count and the time spent to the operator's load metrics.
   [[nodiscard]] Status receive(size_t input, Batch& batch);
-  // Advances the watermark of an input: any later row that is older than `time` is late. kEndOfTime
-  // signals the end of input.
+  // Advances the watermark of an input to `time`. From now on, a row with an event time before
+  // `time` is late. kEndOfTime signals the end of input.
   [[nodiscard]] Status advance(size_t input, Time time);
 
   // Signals that the rows since the previous call are the complete output of one window. The
@@ -141,8 +143,8 @@ class Operator {
   // Estimates the memory usage of the state.
   [[nodiscard]] virtual size_t bytes() const { return 0; }
 
-  // Returns the state, excluding watermarks. `Scope` says whether its sections are full or
-  // incremental snapshots; SavedState::values is always complete.
+  // Returns the operator's state for a checkpoint, excluding watermarks. `Scope` selects full or
+  // incremental snapshots for SavedState::sections. SavedState::values is always complete.
   [[nodiscard]] virtual Result<SavedState> save(Scope) { return SavedState(); }
   // Merges saved state into the operator. Only called if that state is not empty.
   [[nodiscard]] virtual Status restore(const FoundState&) { return Status::success(); }
@@ -153,20 +155,20 @@ class Operator {
                                                         const kernel::Pieces&) const {
     return Status(Code::kCorrupted, "the checkpoint has state for a stateless operator");
   }
-  // Visits the state of an input as readable rows, for export. Groups have their current aggregate
-  // values.
+  // show() exports the state that the operator holds for one input, by passing it to the callback
+  // as readable rows. For GROUP BY, each row has the current aggregate values of one group.
   using ShowRows = std::function<Status(Batch&)>;
   [[nodiscard]] virtual Status show(size_t, const ShowRows&) { return Status::success(); }
-  // Drops the state, but keeps the watermarks. A reader thread calls this after it has saved the
-  // state for the main job.
+  // Drops the state, but keeps the watermarks. In a parallel job, a reader thread calls this after
+  // it has saved its partial state for the main job to merge.
   virtual void clear() { late_rows_ = timeless_rows_ = 0; }
 
-  // These two functions save and restore the watermarks, which decide which rows are late, and the
-  // counters of dropped rows.
+  // These two functions save and restore the watermarks and the counters of dropped rows. A
+  // restored operator needs the watermarks to recognize late rows.
   void save_time(Writer& writer) const;
   void restore_time(Reader& reader);
 
-  // Runs `call` and adds its duration to this operator's Work.
+  // Runs `call` and adds its duration to this operator's load metrics (see take_work()).
   template <class Call>
   [[nodiscard]] Status measured(const Call& call) {
     const auto begin = std::chrono::steady_clock::now();
@@ -174,7 +176,7 @@ class Operator {
     work_.time += std::chrono::steady_clock::now() - begin;
     return status;
   }
-  // Returns the work since the last call.
+  // Returns the load metrics collected since the last call, and resets them.
   [[nodiscard]] Work take_work() { return std::exchange(work_, {}); }
 
   // The number of rows that arrived after their window had closed.

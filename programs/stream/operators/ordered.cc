@@ -44,8 +44,8 @@ Status OverOperator::round() {
   for (const auto& [hash, records] : ready) {
     list_rows(kept_[0].find(hash), rows);
   }
-  // Rows that were emitted in earlier rounds get negative positions. The query uses them as context
-  // and then filters them out.
+  // Rows that were already emitted get negative positions. The query needs these rows as input for
+  // window functions such as lag(), but leaves them out of its result.
   auto position = -static_cast<int64_t>(rows.size());
   for (const auto& [hash, records] : ready) {
     list_rows(records, rows);
@@ -106,8 +106,9 @@ std::string OverOperator::take_ready(uint64_t hash, std::string_view records) {
   return sorted;
 }
 
-// Rows with equal times are kept or dropped together. The query may order them by further columns,
-// so it is unknown here which of them are the first or the last.
+// Returns the rows of a partition that the window functions may still need: the first rows, the
+// last rows and the recent rows, as set by node_.memory. Rows with equal times are kept or dropped
+// together, because their order may depend on further ORDER BY columns.
 std::string OverOperator::needed(std::string_view records) const {
   const kernel::Memory& memory = node_.memory;
   Rows all;

@@ -8,9 +8,9 @@
 
 namespace quorate::stream {
 
-// OverOperator implements window functions and ORDER BY in event time. It buffers a row until the
-// watermark has passed it. Then it runs the query over that row and the earlier rows of its key
-// that are still needed. A row behind the watermark is late.
+// OverOperator implements window functions and ORDER BY in event time. It buffers each row until
+// the watermark passes the row's time. Then it runs the query over that row, with earlier rows of
+// the same key as context. A row that arrives behind the watermark is counted as late.
 class OverOperator final : public RoundOperator {
  public:
   explicit OverOperator(const kernel::Node& node) : RoundOperator(node, 1) {}
@@ -36,9 +36,9 @@ class LimitOperator final : public RoundOperator {
 
  private:
   [[nodiscard]] Status round() override;
-  // Once the limit is reached, signals the end of input to downstream operators. The operator's
-  // copy in a reader thread (parts.h) only buffers rows, and must never signal that, even with
-  // LIMIT 0. The test passed_ > 0 excludes that copy.
+  // Signals the end of input to downstream operators once the limit is reached. Reader threads have
+  // their own copies of this operator (parts.h), which only buffer rows and must never signal the
+  // end. With LIMIT 0, is_done() is true even in those copies, so passed_ > 0 is checked too.
   [[nodiscard]] Time done_to() const override {
     return is_done() && passed_ > 0 ? kernel::kEndOfTime : done_to_;
   }

@@ -8,7 +8,7 @@ namespace {
 
 // The approximate overhead of the allocator for each string.
 constexpr size_t kBytesPerAllocation = 24;
-// The approximate size of an edit in a snapshot, without its records.
+// A snapshot is a list of edits to partitions. This is the approximate size of one edit's header.
 constexpr size_t kBytesPerEdit = 20;
 
 }  // namespace
@@ -193,8 +193,9 @@ kernel::Snapshot Partitions::snapshot(kernel::Scope scope) {
   };
 }
 
-// Replays the logged edits of the snapshots. All removals from a partition are applied together at
-// the end, because each removal would otherwise scan the whole partition.
+// Restores partitions from snapshots. Each snapshot is a list of edits, which are replayed in
+// order. Only removals are deferred and applied together, to avoid scanning a partition once per
+// removal.
 Status Partitions::import(const kernel::Pieces& pieces) {
   Partitions found;
   std::unordered_map<uint64_t, std::string> removed;

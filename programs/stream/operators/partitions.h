@@ -2,8 +2,9 @@
 // Partitions: byte records, grouped by the hash of a key. Keys whose hashes collide share a
 // partition, so callers must handle partitions with several keys.
 //
-// A partition is one string of length-prefixed records in arrival order. A snapshot piece is a list
-// of edits. A full snapshot has the edits that rebuild the state from an empty map:
+// A partition is one string of length-prefixed records in arrival order. A snapshot is a list of
+// edits (append, replace, remove). The edits of a full snapshot start from an empty state; those of
+// an incremental snapshot start from the previous snapshot. The format is:
 //
 //   is_full u8, then for each edit: kind u8, hash u64, time u64, length-prefixed records
 #pragma once
@@ -112,19 +113,21 @@ class Partitions {
   // Replaces the records of a partition. If `records` is empty, the partition is removed.
   // REQUIRES: garbage_bytes(hash) is 0.
   void replace(uint64_t hash, std::string_view records, kernel::Time time);
-  // Removes the first equal record for each of `records`. Returns false if any is missing.
+  // Removes `records` from the partition. If a record is stored several times, only its first copy
+  // is removed. Returns false if any record is not found.
   [[nodiscard]] bool remove(uint64_t hash, std::string_view records, kernel::Time time);
   // Like remove(), but defers the scan of the partition. Snapshots omit the removed records at
   // once, but find() and all() still return them until the next remove() for this hash.
   [[nodiscard]] bool remove_lazily(uint64_t hash, std::string_view records, kernel::Time time);
   // Removes and returns all partitions.
   [[nodiscard]] List drain();
-  // Returns the hashes of the partitions that were last changed before the watermark `time`. A
-  // partition that was changed before there was any watermark counts as changed at `now`.
+  // Returns the hashes of the partitions that have not changed since the watermark reached `time`.
+  // A partition that was last changed before the first watermark has no time of change, so this
+  // call first sets that time to `now`.
   [[nodiscard]] std::vector<uint64_t> idle_since(kernel::Time time, kernel::Time now);
 
   [[nodiscard]] kernel::Snapshot snapshot(kernel::Scope scope);
-  // Appends the records of snapshots.
+  // Replays the snapshots in `pieces`, and adds the resulting records to the current ones.
   [[nodiscard]] Status import(const kernel::Pieces& pieces);
 
   // Returns the records of a partition, or "" if there is none. The view is valid until the next

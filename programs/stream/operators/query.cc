@@ -31,7 +31,8 @@ Status QueryOperator::push(size_t input, Batch& batch) {
 Status QueryOperator::on_time(Time time) {
   const kernel::Window& window = windows_.front();
   if (!window.is_timed() && !window.is_whole && time == kernel::kEndOfTime) {
-    // Make sure that the query runs even if no row arrived, since count(*) has a result then too.
+    // Create the window if no row has arrived, so that the query still runs: count(*) must return
+    // 0.
     (void)rows_of(0);
   }
   const auto is_complete = [&](Time begin) {

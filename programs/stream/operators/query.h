@@ -14,7 +14,7 @@ namespace quorate::stream {
 
 class QueryOperator final : public Operator {
  public:
-  // `windows` has one entry per input. All have the same size.
+  // `windows` has one entry per input. All windows must have the same duration (`size`).
   QueryOperator(std::shared_ptr<kernel::Query> query, std::vector<kernel::Window> windows)
       : Operator(windows.size()), query_(std::move(query)), windows_(std::move(windows)) {}
 

@@ -6,13 +6,12 @@
 namespace quorate::stream {
 namespace {
 
-// The minimum pause before an advancing watermark triggers another round (micro-batch), as a
-// multiple of the last round's duration. Rows are buffered meanwhile, so that each round covers
-// many.
+// After a round (micro-batch), the operator pauses for this many times as long as the round took.
+// During the pause, rows are buffered for the next round, even if the watermark advances.
 constexpr int kRestPerRound = 3;
-// A round runs early once the number of buffered rows reaches both this limit and the number of
-// rows that the last round read. Otherwise, during a backlog, each round would be followed by a
-// longer pause, which would buffer even more rows for the next round.
+// The number of buffered rows at which a round starts without waiting for the pause to end. If the
+// last round read more rows than this, that number is the limit. Without a limit, rounds would keep
+// growing during a backlog: a longer round causes a longer pause, which buffers more rows.
 constexpr size_t kRoundRowsMax = 131'072;
 // The number of scans for expired keys per TTL period. It is small because each scan reads all
 // keys.
@@ -77,8 +76,8 @@ Status RoundOperator::apply(const Changes& changes, uint64_t hash, Partitions& k
              ? Status::success()
              : Status(
                    Code::kInvalidArgument,
-                   "cannot find the row to update: a function or an ordinary table of this query "
-                   "has returned different results for the same input");
+                   "cannot find the row to update: this query uses a function or a non-streaming "
+                   "table that has returned different results for the same input");
 }
 
 std::vector<uint64_t> RoundOperator::expired(size_t kept, Time ttl) {
@@ -146,7 +145,7 @@ Status RoundOperator::run_round() {
   return Status::success();
 }
 
-// The section with the key {0, i} holds kept_[i], and {1, i} holds waiting_[i].
+// Saves kept_[i] as the state section {0, i}, and waiting_[i] as the section {1, i}.
 Result<SavedState> RoundOperator::save(Scope scope) {
   SavedState state;
   Writer(state.values).u64(static_cast<uint64_t>(done_to_));

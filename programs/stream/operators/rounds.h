@@ -51,8 +51,9 @@ class Difference {
 
 class RoundOperator : public Operator {
  public:
-  // Buffers a batch. The default implementation expects the columns of node_.formats[input], which
-  // end with the hash of the key, and then a BOOLEAN column that is true for a retraction.
+  // Buffers a batch. The default implementation expects the columns of node_.formats[input], the
+  // last of which is the hash of the key. One extra BOOLEAN column must follow, which is true for a
+  // retraction.
   [[nodiscard]] Status push(size_t input, Batch& batch) override;
   [[nodiscard]] Status update() override;
   [[nodiscard]] Status flush_deferred() override {
@@ -74,7 +75,7 @@ class RoundOperator : public Operator {
   };
   using Rows = std::vector<std::string_view>;
 
-  // The node must outlive the operator.
+  // `node` is the operator's node in the query plan, and must outlive the operator.
   RoundOperator(const kernel::Node& node, size_t kept)
       : Operator(node.inputs.size()), node_(node), waiting_(node.inputs.size()), kept_(kept) {}
 
@@ -90,7 +91,7 @@ class RoundOperator : public Operator {
   // Returns the key hashes in kept_[kept] that have not changed for `ttl` of event time. Finding
   // them takes a full scan, so that is done only a few times per TTL; other calls return nothing.
   [[nodiscard]] std::vector<uint64_t> expired(size_t kept, Time ttl);
-  // Runs the query of the node over these rows of each input.
+  // Runs this operator's query. inputs[i] holds the rows of input i.
   [[nodiscard]] Status run(const std::vector<Rows>& inputs, const kernel::Visit& visit);
   [[nodiscard]] Status give(const kernel::RowFormat& format, const Rows& rows, bool are_taken_back);
   [[nodiscard]] Status give(const Difference& difference);

@@ -10,8 +10,8 @@
 namespace quorate::stream {
 namespace {
 
-// The maximum number of searches for ended sessions while the watermark advances by one session
-// gap. It is small because each search reads all buffered rows.
+// Limits how often the operator searches for ended sessions: at most this many times per session
+// gap of event time. The limit is low because each search reads all buffered rows.
 constexpr Time kSweepsPerGap = 4;
 
 // Returns true if a session that ends at `end` is complete at the watermark `time`. The comparison
@@ -65,8 +65,8 @@ Status SessionOperator::on_time(Time time) {
   std::vector<kernel::Rows> over = query_->make_inputs();
   RETURN_IF_ERROR(take_over(time, over.front()));
   if (over.front().count() == 0) {
-    // Do not advance closed_to_. A reader thread may still hold rows of sessions that have ended,
-    // and they would count as late when they arrive.
+    // No buffered session has ended. Leave closed_to_ unchanged: a reader thread may still hold
+    // rows of ended sessions, and advancing closed_to_ would make those rows count as late.
     return Status::success();
   }
   std::map<Time, std::string> by_end;
@@ -109,9 +109,8 @@ Status SessionOperator::sort_out(Batch& sessions, Time time, std::map<Time, std:
     }
     if (end == kernel::kBeginOfTime) {
       timeless_rows_ += rows.rows();
-      // This session should have been emitted by an earlier search, so its rows have arrived too
-      // late.
     } else if (is_over(end, closed_to_)) {
+      // These rows are late: the sessions that end before closed_to_ were already emitted.
       late_rows_ += rows.rows();
     } else if (is_over(end, time)) {
       result = is_ordered_ ? kernel::append_batch(rows, by_end[end]) : emit(rows);

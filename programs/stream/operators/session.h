@@ -21,8 +21,8 @@ namespace quorate::stream {
 
 class SessionOperator final : public Operator {
  public:
-  // `window.column` is the time column and `window.size` is the session gap. The key is in the next
-  // column.
+  // `window.column` is the time column and `window.size` is the session gap. The key by which rows
+  // are grouped into sessions is in column `window.column + 1`.
   SessionOperator(std::shared_ptr<kernel::Query> query, kernel::Window window, bool is_ordered)
       : Operator(1),
         query_(std::move(query)),
@@ -55,7 +55,8 @@ class SessionOperator final : public Operator {
 
   [[nodiscard]] Status on_time(Time time) override;
   void note(uint64_t key, Time time);
-  // Moves the rows of all keys whose first session has ended to `over`.
+  // Finds the keys whose earliest session has ended by `time`, and moves all their rows into
+  // `over`.
   [[nodiscard]] Status take_over(Time time, kernel::Rows& over);
   [[nodiscard]] Status sort_out(Batch& sessions, Time time, std::map<Time, std::string>& by_end);
 

@@ -3,9 +3,9 @@
 //
 // Rows from windows with the same end time have no defined order, so it is an error if two of them
 // have the same key. The keys seen so far are not checkpointed, because no checkpoint is taken
-// while a window emits its rows. After a UNION ALL, however, the inputs close the same window at
-// different times. Their rows are therefore buffered here until the watermark reaches the window's
-// end.
+// while a window emits its rows. If this operator follows a UNION ALL, the branches of the union
+// close the same window at different times. In that case, their rows are buffered, and checked
+// together when the watermark reaches the window's end.
 #pragma once
 
 #include <map>
@@ -19,7 +19,7 @@ namespace quorate::stream {
 
 class UniqueOperator final : public Operator {
  public:
-  // The node must outlive the operator.
+  // `node`, a node of the query plan, must outlive the operator.
   explicit UniqueOperator(const kernel::Node& node) : Operator(1), node_(node) {}
 
   [[nodiscard]] Status push(size_t input, Batch& batch) override;

@@ -12,8 +12,8 @@
 namespace quorate::stream {
 namespace {
 
-// TotalsOperator uses two elements of kept_. kept_[kGroups] has two records per group, its last
-// result and its aggregate state, which begin with kResultMark and kStateMark.
+// Indexes into kept_, the stored state of a TotalsOperator. kept_[kGroups] has two records per
+// group: the last result (prefix kResultMark) and the aggregate state (prefix kStateMark).
 constexpr size_t kGroups = 0;
 // kept_[kValues] has the values that DISTINCT aggregates have seen. Each record consists of the
 // hash of the group, the index of the function, and the group's key with the value.
@@ -21,8 +21,8 @@ constexpr size_t kValues = 1;
 constexpr char kResultMark = 'r';
 constexpr char kStateMark = 's';
 constexpr SavedState::Key kFreshGroups = {2, 0};
-// A round is forced once this many groups have new rows, so that their hash table does not grow
-// much larger than the CPU caches.
+// A round (micro-batch) starts early once this many groups have new rows. This keeps the hash table
+// of these groups from growing much larger than the CPU caches.
 constexpr size_t kFreshGroupsMax = 262'144;
 // The sums of a group are updated incrementally only if its stored rows have at least this size. An
 // incremental update takes two queries, so recomputing a smaller group is faster.
@@ -118,8 +118,8 @@ std::vector<uint32_t> TotalsOperator::new_values(size_t function, const Batch& v
   return rows;
 }
 
-// Merges the new states of a batch of groups into their stored states, and emits the results that
-// have changed.
+// `states` holds the partial aggregates of newly arrived rows, by group. Merges them into the
+// stored aggregates, and emits the results that have changed.
 Status TotalsOperator::add(Batch& states) {
   const std::vector<uint64_t> keys = kernel::hashes_of_first(states, node_.keys.size());
   kept_[kGroups].prefetch(keys);
@@ -243,8 +243,10 @@ void TotalsOperator::clear() {
   fresh_ = kernel::Groups(node_.aggregation);
 }
 
-// With keeps_result_only, the input rows are not stored, and the previous result serves as input
-// instead. That works because the result rows begin with all input columns.
+// Updates the results of the partitions that have changed. If node_.keeps_result_only is set, as
+// for a top-n over append-only input, earlier input rows are not stored. The new result is then
+// computed from the previous result and the new rows. Result rows can serve as input because they
+// begin with all input columns.
 Status PartitionsOperator::round() {
   // A clause without keys, such as an aggregate without GROUP BY, may have a result even without
   // input. Its only partition (hash 0) is therefore always computed in the first round.
@@ -267,7 +269,7 @@ Status PartitionsOperator::round() {
       hashes.push_back(hash);
       RETURN_IF_ERROR(apply(changes, hash, kept_[input]));
       for (size_t other = 0; other < waiting_.size(); ++other) {
-        // Refresh the key's time in every input, so that its rows expire together.
+        // Restart the key's TTL in every input, so that all rows with this key expire together.
         kept_[other].append(hash, {}, now());
       }
     }
@@ -328,9 +330,9 @@ Status PartitionsOperator::each_result(const std::vector<Rows>& inputs, const Ea
 }
 
 // Returns true if the group's sums should be updated incrementally instead of recomputed. An
-// incremental update does not free the rows that it removes. Once these make up a third of the
-// group, it is recomputed, which frees them. This rule also ensures that an incremental update
-// never removes a group's last row. The first round always recomputes.
+// incremental update leaves removed rows in memory as garbage. Once garbage would make up a third
+// of the group's bytes, the group is recomputed, which frees the garbage. So an incremental update
+// never removes a group's last row. The first round (micro-batch) always recomputes.
 bool PartitionsOperator::should_adjust(uint64_t hash, const Changes& changes) const {
   if (node_.sums.empty() || is_first_) {
     return false;
@@ -403,7 +405,8 @@ Status UpdatingJoinOperator::round() {
   Difference difference;
   RETURN_IF_ERROR(add_join(keys, false, difference));
   for (const auto& [hash, key] : keys) {
-    // apply() refreshes the key's time even on an unchanged side, so both sides expire together.
+    // apply() restarts the key's TTL even on an unchanged side of the join, so that the key's rows
+    // on both sides expire together.
     for (const size_t side : {0, 1}) {
       RETURN_IF_ERROR(apply(key.sides[side], hash, kept_[side]));
     }
@@ -435,7 +438,8 @@ Status UpdatingJoinOperator::show(size_t input, const ShowRows& visit) {
   return show_records(kept_[input], node_.formats[input], visit);
 }
 
-// A record is the length-prefixed key followed by the row. A deletion has no row.
+// Buffers each input row for the next round, encoded as its length-prefixed key followed by the
+// row. For a deletion, only the key is buffered.
 Status UpsertOperator::push(size_t, Batch& batch) {
   const std::vector<uint64_t> hashes = kernel::numbers_in(batch, node_.result.columns());
   const std::vector<bool> are_deleted = kernel::flags_in(batch, node_.result.columns() + 1);

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// The operators that can retract or replace rows which they emitted earlier. When a key expires,
-// they retract its rows. So downstream operators need no TTL of their own, and the result is the
-// same as if the expired input rows had been deleted.
+// The operators that can retract or replace rows that they emitted earlier. When the TTL of a key's
+// state expires, the operator retracts the key's rows, as if the input rows had been deleted. So
+// downstream operators need no TTL of their own.
 #pragma once
 
 #include <map>
@@ -30,8 +30,8 @@ class TotalsOperator final : public RoundOperator {
   void clear() override;
 
  private:
-  // The stored groups whose keys have one particular hash, before and after add() merges new
-  // aggregate states into them.
+  // The encoded state of all GROUP BY groups whose keys hash to `hash`. add() merges new aggregate
+  // states into `before`, and puts the result in `after`.
   struct Group {
     uint64_t hash = 0;
     std::string_view before;
@@ -60,11 +60,12 @@ class PartitionsOperator final : public RoundOperator {
 
  private:
   [[nodiscard]] Status round() override;
-  // Recomputes these partitions from their stored rows plus `further`, and emits the changes.
+  // Runs the query again for the keys with these `hashes`, and emits the changes to the result. The
+  // query reads the stored rows of those keys and the extra rows in `further`.
   [[nodiscard]] Status compute(const std::vector<uint64_t>& hashes, const Rows& further);
   [[nodiscard]] bool should_adjust(uint64_t hash, const Changes& changes) const;
-  // Applies the changes of large groups, and updates their sums without reading their other rows.
-  // If that is impossible for a group, its hash is appended to `stale`.
+  // Updates the sums of large GROUP BY groups incrementally, from only the added and removed rows.
+  // If a group needs a full recomputation, its hash is appended to `stale`.
   [[nodiscard]] Status adjust(const std::map<uint64_t, Changes>& groups,
                               std::vector<uint64_t>& stale);
   // Runs the query, and calls `visit` with each encoded row of its result and the hash of its key.
@@ -106,9 +107,9 @@ class UpsertOperator final : public RoundOperator {
   [[nodiscard]] Status round() override;
 };
 
-// ChangesOperator is the last operator of a query that can retract rows. If the sink has a key, the
-// operator emits a retraction only if no new row replaces the old one, and fails if two rows have
-// the same key.
+// ChangesOperator turns the output of a query that can retract rows into changes for the sink. If
+// the sink has a key, a retraction and a new row with the same key become a single update. The
+// operator fails if two current result rows have the same sink key.
 class ChangesOperator final : public RoundOperator {
  public:
   explicit ChangesOperator(const kernel::Node& node) : RoundOperator(node, 1) {}

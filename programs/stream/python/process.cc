@@ -21,8 +21,8 @@
 namespace quorate::stream {
 namespace {
 
-// The default timeout for a batch, and the minimum timeout for loading the function and its
-// imports.
+// The default time limit for a Python function to process one batch of rows. Loading the function
+// and its imports always gets at least this long, even if the user sets a shorter timeout.
 constexpr std::chrono::seconds kFunctionTimeout(60);
 constexpr uint64_t kResponseBytesMax = 1 << 30;
 constexpr int kChildSocket = 3;

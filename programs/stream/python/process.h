@@ -5,8 +5,10 @@
 // first request describes the function in JSON. Each later one has a batch of arguments
 // (kernel/functions.h).
 //
-//   response:  1, traceback (if the batch failed), or
-//              0, failed calls u32, length u32, traceback of the first failed call, result
+// The first byte of a response says whether the whole batch failed:
+//   failure:  1, traceback
+//   success:  0, number of failed calls u32, traceback length u32, traceback of the first failed
+//             call, result
 #pragma once
 
 #include <chrono>
@@ -32,8 +34,8 @@ class PythonProcess {
   PythonProcess(const PythonProcess&) = delete;
   PythonProcess& operator=(const PythonProcess&) = delete;
 
-  // Starts the child and loads the function, unless that has been done. The child dies when the
-  // calling thread exits.
+  // Starts the child process and loads the function. Does nothing if the child is already running.
+  // The child dies when the calling thread exits.
   [[nodiscard]] Status start();
 
   struct Answer {
@@ -59,7 +61,8 @@ class PythonProcess {
   const std::string program_;
   const kernel::PythonFunction function_;
   std::chrono::seconds timeout_;
-  // Serializes calls. They are normally on one thread, but a script can give DuckDB more threads.
+  // Serializes the calls of the Python function. They normally come from one thread, but a SQL
+  // script can configure DuckDB to use several.
   std::recursive_mutex mutex_;
   int child_ = 0;  // process id; 0 if not running
   int socket_ = -1;

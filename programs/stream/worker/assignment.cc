@@ -59,7 +59,8 @@ Result<std::unique_ptr<Client>> connect(const WorkerOptions& worker, const std::
   return Client::connect(options);
 }
 
-// Sends the worker's heartbeat, whose response lists the jobs that it should be running.
+// Checks that the job is still assigned to this worker, by sending the worker's heartbeat. The
+// response lists the worker's jobs.
 Status check_assignment(Client& client, const Assignment& assignment) {
   const auto said = ask(client, verbs::Beat{assignment.worker.name, assignment.worker.pool}).wait();
   if (!said.ok() && said.status().code() != Code::kNotFound) {

@@ -89,7 +89,7 @@ struct Assignment {
 [[nodiscard]] Result<std::unique_ptr<Client>> connect(const WorkerOptions& worker,
                                                       const std::string& keyspace = {});
 
-// Fails with kLeaseLost if the cluster has given the job to another attempt, or has ended it.
+// Fails with kLeaseLost if the job has ended, or if the cluster has reassigned the job.
 [[nodiscard]] Status check_assignment(Client& client, const Assignment& assignment);
 
 // Returns the fencing token that this attempt attaches to its reads and writes in the cluster. Each

@@ -65,14 +65,14 @@ void CheckpointStore::remove(const std::string& place) {
 
 namespace {
 
-// Without a file store, a checkpoint is taken as soon as the sinks buffer this many bytes. Buffered
-// rows are part of the checkpoint, which must then fit into a Raft log entry. A job that works off
-// a backlog would otherwise exceed that size, even with compression.
+// If the worker runs without --checkpoints, a checkpoint must fit into a Raft log entry, including
+// the rows that the sinks have buffered. A checkpoint is then taken as soon as the sinks buffer
+// this many bytes. Without this limit, a job with a backlog would buffer more than an entry holds.
 constexpr size_t kHeldBytesMax = 256 << 10;
 constexpr uint64_t kUnpackedBytesMax = 64 << 20;
 
 // Reporting a checkpoint to the cluster is retried for this long, which covers several leader
-// elections. After that, the attempt fails.
+// elections. After that, complete() returns the last error.
 constexpr auto kCheckpointTimeout = std::chrono::seconds(60);
 constexpr auto kPause = std::chrono::milliseconds(50);
 
@@ -107,8 +107,8 @@ Result<std::string> unpacked(const std::string& state) {
   return bytes;
 }
 
-// Builds the request that reports a completed checkpoint to the cluster, except for the state or
-// its path. The request holds string views into both arguments, which must outlive it.
+// Builds the request that reports a completed checkpoint to the cluster. The caller must still set
+// its `state` or `place`. Both arguments must outlive the request, which holds views into them.
 verbs::Complete completion_of(const Checkpoint& checkpoint, const Assignment& assignment) {
   const Load& load = checkpoint.load;
   verbs::Complete complete = {
@@ -173,8 +173,8 @@ class ClusterCheckpoints final : public Checkpoints {
   Status complete(const Checkpoint& checkpoint) override {
     verbs::Complete verb = completion_of(checkpoint, assignment_);
     const std::string place = directory() + "/" + checkpoint.name.text();
-    // The checkpoint goes into the log entry if it is self-contained and fits. Compression is only
-    // tried if there is no file store.
+    // The checkpoint goes into the Raft log entry if it fits and depends on no checkpoint files. An
+    // oversized checkpoint is compressed to fit only if the worker runs without --checkpoints.
     const bool has_files = checkpoint.name.first != 0 || checkpoint.name.is_part;
     const bool fits = checkpoint.bytes.size() <= limits::kStreamStateBytesMax;
     const std::string small = has_files || fits || !assignment_.worker.checkpoints.empty()
@@ -208,8 +208,8 @@ class ClusterCheckpoints final : public Checkpoints {
     return CheckpointStore(directory()).read(directory() + "/" + name);
   }
 
-  // Uses its own CheckpointStore, since the checkpoint and compaction threads may write
-  // concurrently.
+  // Each call creates its own CheckpointStore, because the checkpoint thread and the compaction
+  // thread may call write() concurrently.
   Status write(const CheckpointName& name, std::string_view bytes) override {
     if (assignment_.worker.checkpoints.empty()) {
       return Status(

@@ -24,7 +24,7 @@ class CheckpointStore {
   // Writes the file atomically and durably.
   [[nodiscard]] Status write(const std::string& place, std::string_view bytes);
   [[nodiscard]] Result<std::string> read(const std::string& place);
-  // Both are best effort: they ignore errors.
+  // list() and remove() are best effort: they ignore errors.
   [[nodiscard]] std::vector<std::string> list(const std::string& folder);
   void remove(const std::string& place);
 
@@ -32,12 +32,12 @@ class CheckpointStore {
   std::unique_ptr<s3::Bucket> bucket_;  // null for a directory
 };
 
-// Loads a checkpoint from the cluster's record of it, which has either the state itself or the path
-// of its file.
+// Loads a checkpoint that the cluster has recorded. A small checkpoint is passed directly in
+// `state`. A large checkpoint is read from the file at the path `place`.
 [[nodiscard]] Result<Checkpoint> read_checkpoint(uint64_t number, const std::string& place,
                                                  const std::string& state);
 
-// The client and the assignment must outlive the result.
+// `client` and `assignment` must outlive the returned object.
 [[nodiscard]] std::unique_ptr<Checkpoints> cluster_checkpoints(Client& client,
                                                                const Assignment& assignment);
 

@@ -115,7 +115,7 @@ class KeySink final : public Sink {
   // `encode` converts a row to a list of strings: the key, the member (for a sorted set), and the
   // values. Members and values start with a marker byte, which distinguishes the empty string from
   // NULL. A row whose values are all NULL is a deletion. For a hash, each value is preceded by its
-  // field name, because the job may resume with an edited script that has different columns.
+  // field name, because the user may change the job's columns before a checkpointed row is written.
   struct Layout {
     Type type = Type::kString;
     kernel::Chain encode = {};
@@ -253,9 +253,9 @@ class KeySink final : public Sink {
                : client_.write({"ZADD", key, std::string(score.substr(1)), member}, 1, fence());
   }
 
-  // Writes the rows. If the keyspace stays full, a job on a worker fails after kKeyedTimeout, and
-  // its next attempt writes the rows again. A local job (no fence) is not restarted, so it waits
-  // forever.
+  // Writes the rows, and retries while the keyspace is full. A job on a worker gives up after
+  // kKeyedTimeout, is restarted, and writes the rows again. A local job (fence() is null) would not
+  // be restarted, so it retries forever.
   Status write(std::vector<Row> rows) {
     const auto send_by = [&](auto function) {
       return send_items(
@@ -266,8 +266,8 @@ class KeySink final : public Sink {
                           : layout_.type == Type::kHash ? send_by(&KeySink::write_hash)
                                                         : send_by(&KeySink::write_member);
     return status.code() == Code::kQuotaExceeded
-               ? status.saying("the keys of table " + table_ + " have no room: " +
-                               status.message() + ". The job continues when there is room")
+               ? status.saying("the keyspace of table " + table_ + " is full: " + status.message() +
+                               ". The job continues when there is room")
                : status;
   }
 
@@ -290,7 +290,8 @@ std::string exact_score(const std::string& score) {
          " || ' is too large to be stored exactly') ELSE " + score + "::DOUBLE END";
 }
 
-// Sets `layout.type`, and returns the SELECT list for `layout.encode`.
+// Returns the SELECT list that converts a row to the strings that KeySink writes (see
+// Layout::encode). Also sets `layout.type` to the Redis type that the table's connector writes.
 std::string texts_of(const kernel::Table& table, const std::vector<kernel::Column>& columns,
                      KeySink::Layout& layout) {
   const auto marked = [](const std::string& value) { return ", '=' || (" + value + ")::VARCHAR"; };
@@ -379,17 +380,17 @@ size_t end_of_batch(const std::vector<std::string>& rows, size_t begin, uint64_t
   return end;
 }
 
-// Sends rows to a queue. Each row has a sequence number, its "place", and the queue deduplicates by
-// it for a week (QUEUE.APPEND). So a later attempt may resend the rows of a checkpoint, and a stale
-// attempt does no harm.
+// Sends rows to a queue. Each row has a sequence number, its "place". For a week, the queue uses
+// these numbers to drop duplicates (QUEUE.APPEND). So a restarted job may resend the rows of a
+// checkpoint, and an old process of the job that is still running does no harm.
 //
 //   place:  0 ...        4,096 ...     8,192 ...          262,144 ...
 //   slot:   0            1             2                  0
 //
-// Sequence numbers are assigned to 64 slots in round-robin blocks of 4,096. Each slot sends under
-// its own writer name, and the queue puts all rows of a writer into one partition, so this spreads
-// the rows over the partitions. The slot depends only on the sequence number, so a resent row
-// reaches the partition that can deduplicate it.
+// The queue puts all rows with the same writer name into one partition. To spread the rows over the
+// partitions, this class rotates through 64 writer names ("slots"), switching every 4,096 rows. The
+// name depends only on the sequence number, so a resent row reaches the partition that can
+// deduplicate it.
 class QueueWriter {
  public:
   QueueWriter(Client& client, std::string queue, bool is_csv)
@@ -489,9 +490,10 @@ end
 return redis.call('HSET', KEYS[2], ARGV[1], ARGV[2] .. ' ' .. redis.call('TIME')[1])
 )lua";
 
-// This script appends entries to the stream and advances the writer's counter. It skips entries
-// whose sequence number is below the counter. ARGV has the writer, the first sequence number, the
-// stream's MAXLEN, and then each entry as a JSON array.
+// This script appends entries to a Redis stream without duplicates. For each writer, a counter in
+// the hash KEYS[2] has the next expected sequence number. Entries with a lower number are skipped.
+// ARGV has the writer, the first sequence number, the stream's MAXLEN, and then each entry as a
+// JSON array.
 //
 // A failing script is not rolled back, so the counter is updated on errors too. It is also written
 // before the first XADD, so that a worker without permission to write it fails before appending
@@ -511,11 +513,12 @@ count()
 return ARGV[3] == '' or redis.call('XTRIM', KEYS[1], 'MAXLEN', ARGV[3])
 )lua";
 
-// Appends rows to a Redis stream exactly once. Each row has a sequence number (its "place"), and a
-// separate hash counts the rows that each writer has appended. So a resent row is dropped, even if
-// other programs append to the same stream. No fencing token is needed: a stale process can only
-// send rows of a completed checkpoint, and its successor sends these with the same sequence
-// numbers.
+// Appends rows to a Redis stream exactly once. Each row has a sequence number (its "place"), whose
+// high part identifies the row's "writer". A separate Redis hash counts the appended rows of each
+// writer. So a resent row is dropped, even if other programs append to the same stream.
+//
+// No fencing token is needed. A stale process can send only rows of a completed checkpoint, and the
+// process that replaces it sends those rows with the same sequence numbers.
 //
 // A writer's counter is created before the first checkpoint with that writer's rows is stored. So a
 // missing counter always means that it was deleted or evicted, never that nothing was written yet.
@@ -527,8 +530,8 @@ class StreamWriter {
         counters_(std::move(counters)),
         length_max_(option(table, "maxlen")) {}
 
-  // Creates the counters for the rows in `text`, whose sequence numbers start at `place`.
-  // REQUIRES: this process has written all of its earlier rows.
+  // Creates the deduplication counters that put() will need for the rows in `text`. `place` is the
+  // sequence number of the first row. REQUIRES: this process has written all of its earlier rows.
   Status reserve(uint64_t place, std::string_view text) const {
     for (uint64_t left = count_rows(text, false); left > 0;) {
       RETURN_IF_ERROR(send(call_of(kReserveScript, place)));
@@ -667,9 +670,9 @@ Result<std::unique_ptr<Sink>> ClusterTables::open_sink(kernel::Engine& engine,
                                : open_redis_stream(**client, engine, table, columns);
 }
 
-// Returns the client for a keyspace, and connects on first use; a connection is bound to one
-// keyspace. The job's fencing token works in all keyspaces, because every Raft group remembers the
-// tokens of its writes.
+// Returns the client for a keyspace, and connects on first use. Each keyspace needs its own
+// connection. All connections can use the job's one fencing token, because each Raft group checks
+// the token by itself, against the largest token that the group has seen.
 Result<Client*> ClusterTables::client_of(const std::string& keyspace) {
   if (keyspace.empty()) {
     return &client_;

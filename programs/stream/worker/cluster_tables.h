@@ -18,8 +18,8 @@ namespace quorate::stream {
 
 class ClusterTables final : public Cluster {
  public:
-  // This constructor is for a job that runs locally, and the next for a job that a worker runs. The
-  // arguments of both must outlive this object.
+  // Use the first constructor for a job that runs locally, and the second for a job on a worker.
+  // The arguments must outlive this object.
   ClusterTables(Client& client, const WorkerOptions& cluster)
       : client_(client), cluster_(cluster) {}
   ClusterTables(Client& client, const Assignment& assignment);
@@ -47,8 +47,8 @@ class ClusterTables final : public Cluster {
   // their tables concurrently.
   std::map<std::string, std::unique_ptr<Client>> keyspaces_;
   const Assignment* const assignment_ = nullptr;
-  // The fencing token for this attempt's writes. The cluster rejects them once a later attempt of
-  // the job has written. Token 0 means that writes are not fenced.
+  // The fencing token of this attempt to run the job. Once a later attempt has written, the cluster
+  // rejects writes with this token. Token 0 means that writes are not fenced.
   const Fence fence_ = {};
   TableMarks marks_{[this](const std::string& name) { return client_of(name); }, assignment_};
 };

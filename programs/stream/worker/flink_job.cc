@@ -96,7 +96,7 @@ Result<std::unique_ptr<Gateway>> Gateway::open(const std::string& url,
   constexpr std::string_view kHttps = "https://";
   const bool is_tls = url.starts_with(kHttps);
   if (!is_tls && !url.starts_with(kHttp)) {
-    return Status(Code::kInvalidArgument, "the SQL gateway must be a URL: http://flink:8083");
+    return Status(Code::kInvalidArgument, "the SQL gateway must be a URL like http://flink:8083");
   }
   std::string node = url.substr(is_tls ? kHttps.size() : kHttp.size());
   node.resize(std::min(node.find('/'), node.size()));
@@ -251,15 +251,16 @@ std::vector<std::string> restart_settings(uint64_t failures_max) {
           // Flink resets its failure count after this long without a failure. The time must exceed
           // the five minutes for which a restarted job may wait for task slots.
           flink::setting(delay + "reset-backoff-threshold", "10 min"),
-          // Despite its name, DELETE_ON_CANCELLATION is set to retain the last checkpoint of a
-          // failed job.
+          // Keep the last checkpoint of a failed job. With this value, Flink deletes the checkpoint
+          // when the job is cancelled, but not when it fails.
           flink::setting("execution.checkpointing.externalized-checkpoint-retention",
                          "DELETE_ON_CANCELLATION")};
 }
 
 // Submits the job to Flink and returns Flink's ID for it. If Flink already has the job, because a
 // previous attempt died before recording the ID, that job is reused. If the user has resubmitted
-// the job, its old version is stopped first; it may still be running if all workers were down.
+// the job, the earlier submission is stopped first. Flink may still be running that submission if
+// no worker was alive to stop it.
 Result<std::string> start(Client& client, flink::Gateway& gateway, const Assignment& assignment) {
   const auto jobs = gateway.jobs();
   RETURN_IF_ERROR(jobs);
@@ -290,9 +291,9 @@ Result<std::string> start(Client& client, flink::Gateway& gateway, const Assignm
     id = gateway.submit(statements);
     RETURN_IF_ERROR(id);
   }
-  // Record that this job has written to its sinks (see table_marks.h). The mark is the submission
-  // time, so it is the same after a restart. This is done last, so that the sinks do not count as
-  // written if Flink rejects the script.
+  // Give each sink table a new version ("mark", see table_marks.h) to record that this job writes
+  // to it. The version is the submission time, which a restart does not change. This step comes
+  // last, so that the sinks do not count as written if Flink rejects the script.
   for (const std::string& sink : sinks) {
     marks.advance(sink, assignment.submitted_at_ms);
   }
@@ -306,8 +307,8 @@ Result<std::string> start(Client& client, flink::Gateway& gateway, const Assignm
 
 // Polls the job until it has ended or this process is told to stop.
 //
-// If Flink's SQL gateway is down, the job itself keeps running, so this function waits for the
-// gateway to return. Returning an error would count as a failure, and after several failures the
+// If Flink's SQL gateway is down, the job itself keeps running, so this function waits until the
+// gateway is up again. An error would count as a failure of the job, and after several failures the
 // cluster would give up on a job that is still running. A restarted gateway has lost the session,
 // so a new one is opened.
 Status follow(OpenGateway& gateway, const std::string& id, const Assignment& assignment) {
@@ -330,10 +331,10 @@ Status follow(OpenGateway& gateway, const std::string& id, const Assignment& ass
       return job->state == "FINISHED"
                  ? Status::success()
                  : Status(Code::kInvalidArgument, "the job " + id + " is " + job->state +
-                                                      " in Flink. See its logs for the reason");
+                                                      " in Flink. See Flink's logs for details");
     }
-    // Stop duplicates of the job. A stale process may have submitted one after start() looked for
-    // an existing job.
+    // Stop duplicates of the job. The process of an earlier attempt may have submitted the job
+    // again after start() looked for it in Flink.
     for (const flink::FlinkJob& other : *jobs) {
       if (other.name == job->name && other.id != id && !other.has_ended()) {
         RETURN_IF_ERROR((*gateway)->stop(other.id));
@@ -343,8 +344,8 @@ Status follow(OpenGateway& gateway, const std::string& id, const Assignment& ass
   return Status::success();
 }
 
-// Called after SIGTERM. Stops the job in Flink if it was cancelled, removed or resubmitted, but not
-// if another worker has taken it over.
+// Called after SIGTERM. Stops the Flink job if the user has cancelled, removed or resubmitted the
+// job. If the job has only moved to another worker, the Flink job keeps running.
 Status leave(Client& client, flink::Gateway& gateway, const std::string& id,
              const Assignment& assignment) {
   const auto job = ask(client, verbs::Info{assignment.job, assignment.worker.pool}).wait();
@@ -367,8 +368,8 @@ Status follow_in_flink(Client& client, const Assignment& assignment) {
   }
   std::signal(SIGTERM, [](int) { is_unwanted = true; });
   OpenGateway gateway = open(assignment);
-  // The stored checkpoint is "FLINK_ID NAME". The name must be checked, because a job can be
-  // submitted with the checkpoint of another job, whose Flink ID it must not adopt.
+  // The job's checkpoint is the text "FLINK_ID NAME". Use that ID only if NAME is this job's name,
+  // because a user can submit a job with the checkpoint of another job.
   const std::string owner = " " + name_of(assignment);
   Result<std::string> id = assignment.state;
   if (id->ends_with(owner)) {

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Runs a job of the cluster in Apache Flink. This process submits it there and monitors it.
+// Runs a stream job in Apache Flink. The worker only submits the job to Flink and monitors it.
 #pragma once
 
 #include "programs/stream/worker/assignment.h"

@@ -23,8 +23,9 @@ std::string piece_pattern(int depth = kJsonDepthMax) {
          (depth == 0 ? ")" : R"(|[\[{])" + piece_pattern(depth - 1) + R"(*+[\]}]))");
 }
 
-// Returns a regular expression for a JSON key and its colon. Characters other than letters and
-// digits also match in escaped form, because many JSON writers escape them.
+// Returns a regular expression for a JSON key and its colon. Many JSON writers escape characters
+// other than letters and digits, so the pattern accepts those characters both literally and
+// escaped.
 std::string key_pattern(const std::string& key) {
   std::string pattern = "\"";
   for (size_t at = 0; at < key.size();) {
@@ -86,9 +87,9 @@ std::string json_field(const JsonPath& path, const std::string& type) {
                            : "JSON_UNQUOTE(" + extract_field(path, 0) + ")";
 }
 
-// When Quorate's own engine reads a JSON object or array into a VARCHAR column, it parses the value
-// and prints it again. In Flink, we only remove the whitespace. If a number or an escape sequence
-// might be printed differently by our engine, the job fails rather than produce a different text.
+// Returns SQL that converts a JSON value to the same VARCHAR as Quorate's own engine. That engine
+// parses an object or array and prints it again, whereas this SQL only removes the whitespace. The
+// results could differ for some numbers and escape sequences, so the SQL fails the job on those.
 std::string json_to_varchar(const std::string& json) {
   const std::string string = R"("(?:[^"\\]++|\\[^u/])*+")";
   const std::string number =
@@ -114,9 +115,10 @@ std::string MessageFields::add(const JsonPath& path, const std::string& type) {
   return "`$fields`[" + std::to_string(++count_) + "]";
 }
 
-// The fields pass through an UNNEST of a one-element array, which acts as an optimization barrier.
-// Without it, Flink could apply a query's filter before the checks, and would extract a field again
-// for each use.
+// Returns the FROM clause that checks each message and extracts its fields. The fields pass through
+// an UNNEST of a one-element array, which acts as an optimization barrier. Without the barrier,
+// Flink could apply a query's filter before the checks, and would extract a field again for each
+// use.
 std::string MessageFields::from_clause(const std::string& source) const {
   const std::string message = kMessageColumn;
   return " FROM (SELECT * FROM " + kernel::flink_name(source) + " WHERE " + kHasMessage +

@@ -20,9 +20,9 @@ inline constexpr const char* kHasMessage = R"(REGEXP(`$message`, '\S'))";
 // The keys that lead to a field, starting with the key in the outermost object.
 using JsonPath = std::vector<std::string>;
 
-// Returns an expression for the JSON text of a field. Unless the type of its column is VARCHAR, a
-// string is unquoted. The result is NULL if the field, or an object on its path, is null or
-// missing.
+// Returns a SQL expression that extracts the JSON text of a field. `type` is the SQL type of the
+// target column. A JSON string keeps its quotes only if `type` is VARCHAR. The expression yields
+// NULL if the field or an enclosing object is null or missing.
 [[nodiscard]] std::string json_field(const JsonPath& path, const std::string& type);
 
 // Returns an expression that converts the result of json_field() to the value of a VARCHAR column.

@@ -255,9 +255,10 @@ std::string add_tombstones(const kernel::Table& table, const std::string& rows, 
          matches + " WHERE t.`$offset` IS NULL";
 }
 
-// Returns the statements that define a changing table: a source of Debezium's events, and a view
-// with the last row of each key. Flink's own format for these events would read a missing field as
-// NULL, round decimals, and keep the old row if an update changes the key.
+// Returns the statements that define a changelog table: a source of Debezium events, and a view
+// with the last row of each key. The events are parsed in SQL, because Flink's built-in Debezium
+// format reads a missing field as NULL, rounds decimals, and keeps the old row if an update changes
+// the key.
 std::vector<std::string> changing_source(const kernel::Table& table,
                                          const std::vector<kernel::Column>& columns,
                                          const Properties& options) {
@@ -306,18 +307,20 @@ std::vector<std::string> changing_source(const kernel::Table& table,
 
 // Returns the definitions of a source's event time column and watermark.
 //
-// The watermark lags by an extra millisecond, because Flink treats a row exactly at the watermark
-// as late, and closes a window a millisecond before its end. With sessions it lags by two, because
-// a row exactly at the end of a session still belongs to it. Event times before 1970 fail the job:
-// several Flink operators start with a watermark of 0, and would silently drop these rows.
+// The watermark is delayed by an extra 1 ms. This compensates for Flink, which treats a row exactly
+// at the watermark as late, and closes a window 1 ms before its end. With session windows the extra
+// delay is 2 ms, because a row exactly at the end of a session still belongs to the session.
+//
+// An event time before 1970 fails the job. Without this check, Flink operators that start with a
+// watermark of 0 would silently drop the row.
 Result<std::string> watermark_of(const kernel::Table& table, bool has_session) {
   if (!table.delay || *table.delay % kernel::kFlinkTimeUnit != 0) {
     return unsupported("the watermark of table " + table.name +
                        ", which must be a column minus a constant number of milliseconds");
   }
   const std::string time = flink_name(kernel::kFlinkRowtime);
-  // Flink evaluates the event time expression again wherever it is used, so the expression should
-  // repeat this costly extraction as few times as possible.
+  // Use `field` as few times as possible below. Extracting a JSON field is costly, and Flink
+  // evaluates the whole event time expression again wherever the event time is used.
   const std::string field = json_field({table.event_time}, "TIMESTAMP");
   const std::string value = timestamps_of(table) == "zoned"
                                 ? time_in_field(table, field)
@@ -358,7 +361,8 @@ Result<std::vector<kernel::Column>> needed_columns(const kernel::Table& table,
   return columns;
 }
 
-// Returns the options that select the messages of a source.
+// Returns Flink's connector options for reading the table. For Kafka, they include the offsets at
+// which reading starts and stops.
 Result<Properties> reader_of(const kernel::Table& table, const std::string& job) {
   auto options = connector_of(table, job);
   if (options.ok() && is_in_kafka(table)) {
@@ -537,7 +541,9 @@ class Translation {
     if (sinks_.insert(table.name).second) {
       statements_.push_back(sink->definition);
     } else if (is_in_kafka(table) && option(table, "delivery") != "at_least_once") {
-      return unsupported("two queries into one topic with transactions. Use UNION ALL");
+      return unsupported(
+          "two queries that write to the same topic with exactly-once delivery. Combine them with "
+          "UNION ALL");
     }
     inserts_ += insert_of(query, table.columns.size(), sink->is_changelog) + ";\n";
     for (const kernel::Node& node : query.plan.nodes) {
@@ -561,7 +567,7 @@ class Translation {
       return Status::success();
     }
     if (ttls.contains(0)) {
-      return unsupported("the option state_ttl unless all sources of the job have it");
+      return unsupported("the option state_ttl on only some sources. Set it on all or none");
     }
     if (all_.has_lasting_state) {
       return unsupported(
@@ -595,7 +601,7 @@ Result<std::vector<std::string>> translate(const std::vector<Script>& scripts,
   const auto made = Job::make(scripts, Job::Output::kRefused, nullptr, std::move(*engine));
   RETURN_IF_ERROR(made);
   if (checker.has_stopped_checking()) {
-    return unsupported("statements that use the files or the extensions of a worker");
+    return unsupported("statements that use a worker's local files or DuckDB extensions");
   }
   Translation translation(job);
   for (const kernel::Statement& statement : (*made)->statements()) {

@@ -10,16 +10,16 @@
 namespace quorate::stream {
 namespace {
 
-// The owner of a queue's lock is named READER#CHECKSUM. For a job in a cluster, READER is
-// stream/POOL/JOB. CHECKSUM is computed from the queue's name, so that a job uses a different owner
-// for each queue. LOCK.RENEW renews all locks of an owner, so with a single owner the job would
-// keep the lock of a queue that it no longer reads.
+// A job locks each queue that it reads, under the owner name READER#CHECKSUM. For a job in a
+// cluster, READER is stream/POOL/JOB. CHECKSUM is computed from the queue's name, so each queue has
+// its own owner. That matters because LOCK.RENEW renews all locks of an owner: with a single owner,
+// the job would keep the lock of a queue that it no longer reads.
 constexpr std::string_view kJobOwner = "stream/";
 // The lease of the queue's lock. It exceeds the longest delay before a job is restarted, so the job
 // keeps the lock across restarts.
 constexpr std::chrono::milliseconds kJobClaimLease = std::chrono::minutes(2);
-// The lease for a local job (`quorate stream run`). It is short, because the cluster has no other
-// way to find out that such a job has ended.
+// The lease of the queue's lock for a local job (`quorate stream run`). It is short, because if
+// such a job is killed, only the expiry of the lease frees the queue.
 constexpr std::chrono::milliseconds kRunClaimLease = std::chrono::seconds(3);
 constexpr auto kRenewInterval = std::chrono::seconds(1);
 constexpr auto kAcquirePause = std::chrono::milliseconds(200);
@@ -67,8 +67,8 @@ Status QueueClaim::keep(bool is_urgent) {
   return allow_all_deliveries();
 }
 
-// If the lock is taken, this waits long enough for the lease of a killed `quorate stream run` to
-// expire.
+// Acquires the queue's lock. The current holder may be a `quorate stream run` that was killed, so
+// this keeps retrying until the lease of such a holder would have expired.
 Status QueueClaim::acquire() {
   const auto end = std::chrono::steady_clock::now() + 2 * kRunClaimLease;
   const std::string lease = std::to_string(lease_.count());
@@ -102,8 +102,8 @@ Result<std::string> QueueClaim::read_holder() {
   return holders.items.empty() ? std::string() : field_in(holders.items[0], "owner").text;
 }
 
-// For a job in a cluster, `reader` is stream/POOL/JOB. Both names may contain slashes, so every
-// slash is tried as the separator.
+// Returns true if `reader` names a cluster job that is no longer active. Such a name has the form
+// stream/POOL/JOB. POOL and JOB may contain slashes, so every slash is tried as their separator.
 bool QueueClaim::has_ended(const std::string& reader) {
   bool is_job = false;
   for (size_t slash = reader.find('/', kJobOwner.size());

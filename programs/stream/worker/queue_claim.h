@@ -19,7 +19,7 @@ namespace quorate::stream {
 
 class QueueClaim {
  public:
-  // The client must outlive the claim. `assignment` is null if no worker has started this process.
+  // The client must outlive the claim. `assignment` is null for a local job (`quorate stream run`).
   QueueClaim(Client& client, std::string queue, const Assignment* assignment);
 
   // Acquires or renews the claim, at most once a second unless `is_urgent`. Fails permanently if
@@ -30,7 +30,8 @@ class QueueClaim {
   [[nodiscard]] Status acquire();
   // Returns the owner that holds the lock, or "".
   [[nodiscard]] Result<std::string> read_holder();
-  // Returns true if the reader is a job of the cluster that has ended or was removed.
+  // Returns true if `reader`, the holder of the queue's lock, is a job of the cluster and that job
+  // has ended or was removed.
   [[nodiscard]] bool has_ended(const std::string& reader);
   [[nodiscard]] Status allow_all_deliveries();
 

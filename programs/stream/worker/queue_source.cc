@@ -25,20 +25,22 @@ constexpr auto kExtendInterval = std::chrono::seconds(1);
 // After a restart, the source waits this long for the unacknowledged messages of the previous
 // process to be redelivered. The time must be longer than kMessageLease.
 constexpr auto kAllAreBack = std::chrono::seconds(4);
-// read() returns after this time without messages, so that checkpoints continue.
+// The longest time that read() waits for a message. It is short so that an idle queue does not
+// block checkpoints.
 constexpr Duration kReceiveWait = Duration::millis(20);
-// An empty queue is polled again after this time, even if another source always has rows.
+// After finding the queue empty, the source reports itself ready again after this time. The queue
+// is thus polled even while the job's other sources keep the job busy.
 constexpr auto kRetryInterval = std::chrono::milliseconds(100);
 // A new queue reports an error until all of its partitions have been created. The source asks this
 // many times before it gives up.
 constexpr int kTriesWhileCreated = 50;
-// The interval at which the source asks the cluster whether this process still owns the job. That
-// is needed for a partitioned queue, whose reads cannot carry a fencing token. The interval is well
-// below the one second that the cluster waits before it restarts the job.
+// How often the source asks the cluster whether this process still owns the job. Reads of a
+// partitioned queue cannot carry a fencing token, so a replaced process must stop by itself. The
+// interval is well below the one second that the cluster waits before it restarts the job.
 constexpr auto kAskInterval = std::chrono::milliseconds(200);
 // How often the source checks for empty partitions. An empty partition holds back the watermark for
-// one to two intervals. If a producer sends a batch to several partitions, this keeps the messages
-// that arrive last from being late.
+// one to two intervals. The delay is deliberate: a producer's batch reaches the partitions at
+// different times, and the watermark must not overtake the messages that arrive last.
 constexpr auto kEmptyInterval = std::chrono::milliseconds(500);
 // The limit for unacknowledged messages. A checkpoint lists them all, and must fit into a log entry
 // of 256 KiB.
@@ -71,9 +73,9 @@ class QueueSource final : public Source {
         expects_returns_(assignment != nullptr && assignment->attempt > 1) {}
 
   // Finds out whether the queue is partitioned, and whether another consumer has unacknowledged
-  // messages that will be redelivered. A resubmitted job has no other way to learn about the
-  // messages of its predecessor. `ours` is the number of unacknowledged messages that this source
-  // has received. Call this function once before any other.
+  // messages that will be redelivered. That consumer may be an earlier submission of the same job,
+  // which the source cannot detect in any other way. `ours` is the number of unacknowledged
+  // messages that this source has received. The first call must precede all other methods.
   Status check_other_readers(size_t ours) {
     auto partitions = queue_.partitions().wait();
     for (int tries = 1;
@@ -223,18 +225,18 @@ class QueueSource final : public Source {
     }
     RETURN_IF_ERROR(under_fence(messages));
     if (!all_are_back_) {
-      // This was the first read, whose fencing token now locks out earlier attempts of the job.
-      // They may have received messages until just now, so check again for messages that will be
-      // redelivered.
+      // This was the first read. Its fencing token stops the job's earlier processes from reading.
+      // Those processes may have received messages until just now, so check again whether any
+      // messages are due to be redelivered.
       RETURN_IF_ERROR(check_other_readers(messages->size()));
       all_are_back_ = Clock::now() + (expects_returns_ ? kAllAreBack : Clock::duration());
     } else if (!has_read_ && !messages->empty()) {
-      // These are the first messages. The queue may have been created since the last check, so find
-      // out whether it is partitioned.
+      // These are the first messages, so the queue may have been created only just now. Call
+      // check_other_readers() again to learn whether the queue is partitioned.
       RETURN_IF_ERROR(check_other_readers(messages->size()));
     }
-    // After the first messages, renew the QueueClaim at once. The queue may not have existed at the
-    // last renewal, in which case its delivery limit has not been removed yet.
+    // Renewing the QueueClaim removes the queue's limit on deliveries per message. The queue may
+    // not have existed at the last renewal, so renew again as soon as the first messages arrive.
     RETURN_IF_ERROR(has_read_ || messages->empty() ? Status::success() : keep_claim_(true));
     has_read_ = has_read_ || !messages->empty();
     return messages;
@@ -249,10 +251,11 @@ class QueueSource final : public Source {
     return Status::success();
   }
 
-  // Advances the watermarks of empty partitions. A partition that is empty now has delivered
-  // everything that was sent before the previous check. So it advances to the highest watermark
-  // that any partition had at that check. A partition without a leader does not respond, and keeps
-  // its watermark. The check is asynchronous, so that the other partitions can be read meanwhile.
+  // Advances the watermarks of empty partitions, so that they do not stall the job. The source
+  // periodically queries the message counts, without blocking its reads. A partition that is empty
+  // now has delivered everything that was sent before the previous query. Its watermark therefore
+  // advances to the highest watermark that any partition had then. A partition without a leader
+  // does not respond, and keeps its watermark.
   void pass_empty_partitions() {
     if (partitions_query_ && partitions_query_->ready()) {
       const auto partitions = partitions_query_->wait();
@@ -295,10 +298,10 @@ class QueueSource final : public Source {
                          : Status(Code::kCorrupted, "the position in a queue is damaged");
   }
 
-  // Acknowledges messages. The queue rejects a receipt as stale if an earlier process has already
-  // acknowledged the message, or has received it again just before dying. In the second case the
-  // message will be redelivered, so it is remembered in settled_ to keep it from producing a second
-  // row.
+  // Acknowledges messages. A receipt can be stale for two reasons: an earlier process of the job
+  // has already acknowledged the message, or that process received the message again just before
+  // dying. In the second case the message will be redelivered. So messages whose acknowledgement
+  // may have failed are kept in settled_, which prevents duplicate rows.
   Status acknowledge(const Messages& messages) {
     for (size_t begin = 0; begin < messages.size(); begin += kernel::kBatchRowsMax) {
       const auto first = messages.begin() + static_cast<ptrdiff_t>(begin);
@@ -374,8 +377,8 @@ class QueueSource final : public Source {
   std::optional<Clock::time_point> all_are_back_;
   bool is_ready_ = true;  // the last read() found messages
   Clock::time_point read_at_;
-  // True if the job takes checkpoints, which the source infers from a call of position(). Without
-  // checkpoints, messages are acknowledged as soon as they are read.
+  // True if the job takes checkpoints. The first call of position() sets this flag. While it is
+  // false, messages are acknowledged as soon as they are read.
   mutable bool has_checkpoints_ = false;
   uint64_t skipped_before_ = 0;  // lines skipped before the restart
 };

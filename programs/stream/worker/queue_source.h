@@ -3,13 +3,15 @@
 //
 //   receive --> rows --> checkpoint n, which names their receipts --> n is complete --> acknowledge
 //
-// An unacknowledged message is redelivered. If a complete checkpoint already contains it, it is
-// acknowledged without producing a row. So the process may die between any two of these steps.
+// The process may die between any two of these steps, because the queue redelivers unacknowledged
+// messages. If a complete checkpoint already covers a redelivered message, the source acknowledges
+// the message without producing a row.
 //
-// A job's process may be suspended, and wake up after another worker has taken over the job. Any
-// messages that it received then would be redelivered to the new worker too late for their windows.
-// To prevent that, each read carries a fencing token. A partitioned queue does not support fencing,
-// so there the process asks the cluster a few times per second whether it still owns the job.
+// A job's process may be suspended, and wake up after another worker has taken over the job. The
+// old process must not receive any more messages: they would reach the new worker only by
+// redelivery, too late for their windows. So each read carries a fencing token. With a partitioned
+// queue, which does not support fencing, the process checks a few times per second that it still
+// owns the job.
 #pragma once
 
 #include <functional>
@@ -21,9 +23,9 @@
 
 namespace quorate::stream {
 
-// The client and the assignment must outlive the source. `assignment` is null if no worker has
-// started this process. `keep_claim` is QueueClaim::keep(), which the source calls before it
-// receives.
+// `client` and `assignment` must outlive the source. `assignment` is null for a local job (`quorate
+// stream run`). Before the source receives messages, it calls `keep_claim` to renew the job's
+// exclusive claim on the queue (see QueueClaim::keep()).
 using KeepClaim = std::function<Status(bool is_urgent)>;
 [[nodiscard]] Result<std::unique_ptr<Source>> open_queue_source(Client& client,
                                                                 kernel::Engine& engine,

@@ -41,7 +41,8 @@ struct StreamPage {
   uint64_t created = 0;        // the revision that created the key; 0 if it is missing
 };
 
-// Returns the value of a field as JSON for a column of this type. Redis has only strings.
+// Converts a field of a Redis stream entry to JSON, for a column of the SQL type `type`. The text
+// is quoted as a JSON string, unless it is already valid JSON and the column is not a text column.
 std::string json_of_field(const std::string& text, const std::string& type) {
   std::deque<std::string> unescaped;
   JsonScanner scanner(text, unescaped);
@@ -126,7 +127,7 @@ class RedisSource final : public Source {
     skipped_before_ = reader.varint();
     created_ = reader.left() > 0 ? reader.varint() : 0;  // early builds did not save it
     return reader.done() ? Status::success()
-                         : Status(Code::kCorrupted, "the position in a stream is damaged");
+                         : Status(Code::kCorrupted, "the saved position in a stream is damaged");
   }
 
  private:
@@ -217,8 +218,8 @@ class RedisSource final : public Source {
     return offset < messages.size() ? text.replace(begin, size, *messages[offset].key) : text;
   }
 
-  // Converts an entry to a JSON object. Fields without a column are left out, so they may be
-  // binary.
+  // Converts a stream entry to a JSON object. Fields that match no column of the table are skipped,
+  // so binary data in such a field causes no error.
   [[nodiscard]] std::string object_of(const std::vector<Reply>& fields) const {
     std::string object = "{";
     for (size_t i = 0; i + 1 < fields.size(); i += 2) {

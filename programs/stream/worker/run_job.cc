@@ -48,9 +48,9 @@ std::optional<std::string> read_from_worker() {
   return read_all(bytes.data(), size) ? std::optional(bytes) : std::nullopt;
 }
 
-// Runs on its own thread, and ends this process when the worker dies, because nobody renews the
-// job's lease then. It tells the cluster first, so that the job restarts without waiting for the
-// lease to expire.
+// Waits on its own thread for the worker process to die, and then exits this process. The job
+// cannot continue without the worker, which renews its lease. Before exiting, this function
+// notifies the cluster, so that the job restarts without waiting for the lease to expire.
 void end_with_worker(const WorkerOptions& worker) {
   char none = 0;
   (void)read_all(&none, 1);

@@ -9,9 +9,9 @@
 
 namespace quorate::stream {
 
-// Reads a length-prefixed assignment from standard input, which is a socket to the worker. Runs the
-// job and reports the outcome to the cluster. Returns the exit code, which is 0 if the worker need
-// not report anything.
+// Reads a length-prefixed job assignment from standard input, which is a socket to the worker. Runs
+// the job and reports the outcome to the cluster. Returns the exit code for this process. A
+// non-zero code makes the worker report the job as failed.
 [[nodiscard]] int run_assigned_job();
 
 // Options for exporting the state of a job as Parquet files.

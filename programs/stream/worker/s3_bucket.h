@@ -37,7 +37,8 @@ struct Request {
 [[nodiscard]] std::map<std::string, std::string> signed_headers(const Request& request,
                                                                 const Credentials& credentials,
                                                                 std::time_t now);
-// Percent-encodes all bytes except letters, digits and -_.~, and optionally the slash.
+// Percent-encodes all bytes except letters, digits and "-_.~". With `keep_slash`, "/" is not
+// encoded either.
 [[nodiscard]] std::string encoded(std::string_view text, bool keep_slash);
 
 inline constexpr std::string_view kScheme = "s3://";

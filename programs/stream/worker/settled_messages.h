@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// SettledMessages: queue messages that are already in a complete checkpoint, but may still be
-// redelivered because a dying process received them. They must not produce rows again.
+// SettledMessages: remembers the queue messages whose rows are already part of a completed
+// checkpoint, so that a redelivery does not produce those rows again. The queue may redeliver such
+// a message if a process received it just before dying.
 //
 // Such a message is redelivered within two minutes, and can be forgotten after that. Only time
 // spent reading the queue counts towards these two minutes, because the job cannot see a redelivery
@@ -47,8 +48,8 @@ class SettledMessages {
 
  private:
   static constexpr auto kRememberFor = std::chrono::minutes(2);
-  // A longer gap between two calls of note_reading() counts only as this much, because the job was
-  // busy with something else and could not see a redelivery.
+  // The most that one call of note_reading() adds to the time spent reading. A longer gap between
+  // calls means that the job was busy elsewhere, and could not have seen a redelivery.
   static constexpr auto kReadMax = std::chrono::seconds(1);
 
   struct Settled {

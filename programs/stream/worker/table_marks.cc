@@ -72,8 +72,8 @@ bool includes_keys(const std::string& wide, const std::string& narrow) {
 }
 
 // Returns the table's name and a checksum of its destination, key and columns. A query that emits
-// updates writes only the rows that change, and relies on the table still having all others. So it
-// can resume from a checkpoint only if this string is unchanged.
+// updates writes only the rows that change, and relies on its earlier rows still being in the
+// table. It can therefore resume from a checkpoint only if the returned string is unchanged.
 std::string subject_of_updates(const kernel::Table& table) {
   std::string layout = destination_of(table) + "\n" + key_expression(table);
   for (const char* name : {"connector", "keyspace", "score", "value"}) {
@@ -146,7 +146,8 @@ KeyRange key_range_of(const kernel::Table& table) {
   if (close == std::string::npos) {
     return {};
   }
-  // `form` is the expression with its first string literal reduced to a single quote character.
+  // Check whether the key expression begins with a string literal. `form` is the expression without
+  // spaces, and with its first literal reduced to one quote: "'user:' || id" gives "'||id".
   std::string form = lower_case(key.substr(0, open) + key.substr(close));
   std::erase_if(form, [](char letter) { return letter == ' ' || letter == '\n'; });
   const bool is_prefix = form == "'" || form.starts_with("'||") || form.starts_with("concat(',");
@@ -185,11 +186,12 @@ Status TableMarks::open(const std::vector<kernel::Statement>& statements, std::s
   return restore(saved);
 }
 
-// Decides which mark, if any, protects a sink. If a query updates the sink's rows by key, it must
-// be the only writer, so all jobs use the same mark. If it appends rows, other jobs may do so too,
-// so each job has its own mark. The remaining sinks need no mark: rewriting a final row just
-// overwrites its key, and a single file is truncated to the checkpoint's position. Flink does not
-// truncate files, so there a file counts as a sink that is appended to.
+// Decides which version mark, if any, protects a sink:
+//   - A sink whose rows are updated by key must have only one writer, so all jobs share one mark.
+//   - A sink that is appended to may have several writers, so each job has its own mark.
+//   - Other sinks need no mark, because a replay does no harm: a replayed row overwrites its own
+//     key, and a single output file is first truncated to its size at the checkpoint.
+// Flink does not truncate files, so a job that runs on Flink treats every file as appended to.
 void TableMarks::add_sink(const kernel::Table& table, bool is_updating) {
   const std::string destination = destination_of(table);
   const std::string subject = is_updating ? subject_of_updates(table) : destination;
@@ -218,8 +220,9 @@ TableMarks::Mark& TableMarks::add(const kernel::Table& table, const std::string&
   return mark;
 }
 
-// The checkpoint may come from a job with a different name (--from). This job then updates that
-// job's marks along with its own, so that only one of them can continue from the checkpoint.
+// Loads the tables' version marks from a checkpoint. With --from, the checkpoint comes from another
+// job, and only one of the two jobs may continue from it. This job therefore updates the other
+// job's marks along with its own. The other job then finds a mismatch if it tries to resume.
 Status TableMarks::restore(std::string_view saved) {
   const auto declared = marks_;
   Reader reader(saved);
@@ -283,8 +286,9 @@ Status TableMarks::publish() {
   return Status::success();
 }
 
-// Reads and writes the marks until there is nothing left to change. The final read detects whether
-// another job has claimed overlapping keys at the same time.
+// Makes this job the owner of its tables. Each iteration reads the tables' version marks and
+// owners, and writes those that need to change. The claim succeeds once a read finds all of them as
+// wanted. That last read detects another job that claims overlapping keys concurrently.
 Status TableMarks::claim() {
   const auto client = client_of_("");
   RETURN_IF_ERROR(client);
@@ -298,7 +302,8 @@ Status TableMarks::claim() {
     RETURN_IF_ERROR(job_.empty() ? Status::success() : check_assignment(**client, *assignment_));
     RETURN_IF_ERROR(write(*changes));
   }
-  return Status(Code::kUnavailable, "other jobs are starting with the same tables");
+  return Status(Code::kUnavailable,
+                "cannot claim this job's tables: other jobs are starting with the same tables");
 }
 
 Result<TableMarks::Changes> TableMarks::plan_claim() {
@@ -307,8 +312,8 @@ Result<TableMarks::Changes> TableMarks::plan_claim() {
   for (auto& [name, mark] : marks_) {
     const auto fields = read_fields(mark);
     RETURN_IF_ERROR(fields);
-    // A job that starts without a checkpoint may read whatever is left in a queue, so it adopts the
-    // queue's current mark.
+    // A job that starts without a checkpoint can read a source queue from any position. So the job
+    // adopts the queue's current version mark instead of checking it.
     if (const std::string current = before_space(fields->at(mark.field));
         mark.is_source && !has_claimed_ && !current.empty() && current != kAcceptedMark) {
       mark.before = mark.after = current;
@@ -407,8 +412,8 @@ Status TableMarks::check_owner(const Mark& mark, const std::string& field,
     if (has_ended && assignment_ != nullptr && assignment_->worker.pool == pool) {
       return fence_off(mark, pool, name);
     }
-    // Our fencing token cannot lock out that job's workers, so the user must confirm that they are
-    // gone. The suggested command clears the table's owner but keeps its mark.
+    // We cannot fence off the earlier job: that works only for an ended job of our own pool. Ask
+    // the user to make sure that its workers are gone, and then to clear the table's owner.
     return Status(
         Code::kPreconditionFailed,
         "a suspended worker of the earlier job " + name + " of the pool " + pool +
@@ -427,10 +432,10 @@ Status TableMarks::check_owner(const Mark& mark, const std::string& field,
                      : ""));
 }
 
-// Fences off the workers of `job`, which has ended: a suspended worker could wake up and write
-// stale rows. This function sends a no-op write to each partition, with that job's lock name and
-// our newer fencing token, after which the partition rejects the older tokens. The job can still be
-// resumed later, because tokens increase within a pool and it will get a higher one than ours.
+// Prevents a suspended worker of the ended job `job` from waking up and writing stale rows. This
+// function sends each partition a no-op write with the ended job's lock name and our own, newer
+// fencing token. The partition then rejects the suspended worker's older token. The ended job can
+// still be resumed, because it would get a token that is newer than ours.
 Status TableMarks::fence_off(const Mark& mark, const std::string& pool,
                              const std::string& job) const {
   const auto client = client_of_(mark.keyspace);
@@ -444,7 +449,7 @@ Status TableMarks::fence_off(const Mark& mark, const std::string& pool,
     status = (*client)->remove(key, &fence).wait().status();
   }
   return under_fence(status).code() == Code::kLeaseLost
-             ? Status(Code::kUnavailable, "the job " + job + " has run since this attempt began")
+             ? Status(Code::kUnavailable, "the job " + job + " was resumed while this job started")
              : status;
 }
 
@@ -455,9 +460,9 @@ Result<std::string> TableMarks::find_mismatch(const Mark& mark, const Fields& fi
   }
   const bool is_new = !mark.is_restored && !has_claimed_;
   if (!is_new || !mark.keys) {
-    // A missing mark is fine for a new job. It is also fine for a job that is already running,
-    // whose state is known to be current, unless the table is stored in keys. Those keys may have
-    // been deleted or evicted along with the mark.
+    // A missing version mark is harmless for a new job. It is also harmless for a running job,
+    // whose state is known to be current, unless that job updates Redis keys in this table. Such
+    // keys may have been deleted or evicted along with the mark.
     const bool may_be_missing = is_new || (has_claimed_ && !mark.keys);
     return std::string(
         !current.empty() ? "another run has changed it"
@@ -468,7 +473,7 @@ Result<std::string> TableMarks::find_mismatch(const Mark& mark, const Fields& fi
   for (const auto& [field, value] : fields) {
     if (value.find(' ') != std::string::npos && value.find('/') == std::string::npos &&
         before_space(value) != kFirstMark) {
-      return std::string("`quorate stream run` has written it, and may still be running");
+      return std::string("`quorate stream run` has written this table, and may still be running");
     }
   }
   const auto client = client_of_(mark.keyspace);

@@ -9,10 +9,10 @@
 // the job submission that owns the table.
 //
 //   1. A job checks all of its tables before it claims any, so a refused job changes nothing. A
-//      table must have no other active owner, and one of the two marks in the job's checkpoint.
-//      If the checkpoint has no mark for it, the table must have no rows yet.
+//      table must have no other active owner. Its mark must equal one of the two marks in the job's
+//      checkpoint (see step 2). If the checkpoint has no mark for a table, the table must be empty.
 //   2. A checkpoint that changes the table stores the table's current mark and a new one.
-//   3. Once it is complete, the job sets the field to the new mark, and then changes the table.
+//   3. Once the checkpoint is complete, the job writes the new mark, and then changes the table.
 //
 // To override the check and use a table as it is, a user sets its field to "accept".
 #pragma once
@@ -55,8 +55,9 @@ class TableMarks {
   void advance(const std::string& table, uint64_t value = 0);
   // Returns the marks, for a checkpoint.
   [[nodiscard]] std::string save() const;
-  // Writes the marks that have changed; the first call claims all tables. Fails with
-  // kPreconditionFailed, and says how to proceed, if the job must not use a table.
+  // Writes the changed marks to the cluster. The first call also makes this job the owner of all
+  // its tables. If the job must not use a table, returns kPreconditionFailed with a message that
+  // tells the user how to proceed.
   [[nodiscard]] Status publish();
 
  private:
@@ -74,8 +75,8 @@ class TableMarks {
     bool is_restored = false;
   };
   using Fields = std::map<std::string, std::string>;
-  // Maps a keyspace and a hash field to the field's expected value and its new value. An empty
-  // string stands for a field that does not exist.
+  // A set of compare-and-set operations: keyspace -> hash field -> (expected value, new value). An
+  // empty string stands for a field that does not exist.
   using Changes = std::map<std::string, std::map<std::string, std::pair<std::string, std::string>>>;
 
   void add_sink(const kernel::Table& table, bool is_updating);
@@ -83,7 +84,8 @@ class TableMarks {
   [[nodiscard]] Status restore(std::string_view saved);
   [[nodiscard]] Status claim();
   [[nodiscard]] Result<Changes> plan_claim();
-  // Returns false if a field does not have the expected value.
+  // Applies the changes with compare-and-set. Returns false if a hash field does not have its
+  // expected value.
   [[nodiscard]] Result<bool> write(const Changes& changes);
 
   // Reads the hash field that stores this mark. Also reads the fields of other jobs' tables whose

@@ -69,7 +69,7 @@ void Leftovers::clean(const Jobs& started) {
   for (const auto& [job, submissions] : started) {
     known_[job].insert(submissions.begin(), submissions.end());
   }
-  // For a directory, list() returns the jobs' folders, and for S3 the paths of all files in them.
+  // On a file system, list() returns one folder per job. On S3, it returns the paths of all files.
   // In both cases, the first path component is the job's name.
   for (const std::string& name : store_.list(folder_)) {
     if (const auto job = percent_decode(name.substr(0, name.find('/')))) {
@@ -83,15 +83,16 @@ void Leftovers::clean(const Jobs& started) {
 }
 
 void Leftovers::clean(const std::string& job, std::set<std::string>& submissions) {
-  // Ask for the newest checkpoint before the list of savepoints. A savepoint that is created in
-  // between then refers to this checkpoint or a later one, so its files are not deleted.
+  // The files of the newest checkpoint and of all savepoints must be kept. Fetch the checkpoint
+  // first. Any savepoint that is too new for the list fetched next then refers to this checkpoint
+  // or a later one, so its files are not deleted.
   const auto newest = place_of(job, 0);
   const auto status = ask(client_, verbs::Info{job, worker_.pool}).wait();
   if (!newest.ok() || (!status.ok() && status.status().code() != Code::kNotFound)) {
     return;
   }
-  // If the job was resubmitted meanwhile, it may have started from a later checkpoint of the old
-  // submission. Try again in the next pass.
+  // Postpone the cleanup if the job's newest checkpoint is no longer `newest`. The job may have
+  // been resubmitted from a later checkpoint, whose files must not be deleted.
   const auto still_newest = place_of(job, 0);
   if (!still_newest.ok() || *still_newest != *newest) {
     return;
@@ -351,10 +352,10 @@ void Worker::beat() {
   }
 }
 
-// Reconciles the running jobs with the list in a heartbeat response. The list may be out of date,
-// because this worker may have taken or returned jobs since. So a listed job that is not running
-// here is returned to the cluster only after a delay. An unlisted job is killed only if it started
-// before the heartbeat was sent.
+// A heartbeat response lists the jobs that the cluster has assigned to this worker. This function
+// hands back listed jobs that are not running here, and kills running jobs that are not listed. The
+// list may be out of date. So a job is handed back only after a delay, and is killed only if it
+// started before the heartbeat was sent.
 void Worker::hear(const verbs::Beaten& said) {
   std::set<uint64_t> wanted;
   for (const verbs::Beaten::Job& job : said.jobs) {
@@ -373,8 +374,8 @@ void Worker::hear(const verbs::Beaten& said) {
     if (!wanted.contains(token) && job.since < beat_at_ && !job.is_unwanted) {
       job.is_unwanted = true;
       say(job.assignment.job + " has ended or was cancelled, or another worker has it");
-      // A Flink job outlives the process that monitors it, so that process gets SIGTERM and can
-      // stop the job first.
+      // A job that runs on Flink would keep running if we killed the local process that monitors
+      // it. Send that process SIGTERM, so that it can stop the Flink job before it exits.
       ::kill(job.process.id, job.assignment.runner.empty() ? SIGKILL : SIGTERM);
     }
   }

@@ -35,12 +35,12 @@ namespace quorate::stream {
 
 // Leftovers: deletes the checkpoint files of jobs that were removed or resubmitted.
 //
-//   PLACE/pool/job/1797994830335/12-9     the file of a checkpoint; the number is when the job was
+//   PLACE/pool/job/1797994830335/12-9     a checkpoint file; 1797994830335 is when the job was
 //                                         submitted, in milliseconds since 1970
 //
-// The cluster does not know these files or their store, and other clusters may use the same store.
-// So a worker remembers the jobs that it has seen in its cluster, and only deletes their files once
-// they are no longer needed.
+// The cluster does not track these files, and other clusters may keep files in the same place. So a
+// worker only cleans up after jobs that it has seen in its own cluster. It deletes their files once
+// the files are no longer needed.
 class Leftovers {
  public:
   // For each job name, the times at which it was submitted, as decimal milliseconds since 1970.
@@ -50,12 +50,14 @@ class Leftovers {
   Leftovers(Client& client, const WorkerOptions& worker);
 
   // Runs one cleanup pass. `started` are the jobs that this worker has received since the last
-  // call. It blocks on the cluster and the store, so it should run on its own thread.
+  // call. The pass makes blocking calls to the cluster and the file store, so it should run on its
+  // own thread.
   void clean(const Jobs& started);
 
  private:
   void clean(const std::string& job, std::set<std::string>& submissions);
-  // Deletes the unneeded files of a folder. Returns false if some are still needed.
+  // Deletes the files in `folder` that the checkpoints in `needed` do not depend on. Returns true
+  // if none of those checkpoints is in the folder.
   bool clean_folder(const std::string& folder, const std::set<std::string>& needed);
   // Returns the path of the file for the job's savepoint with this number, or for its newest
   // checkpoint if `savepoint` is 0. Returns "" if there is no such file.
@@ -106,8 +108,8 @@ class Worker {
   [[nodiscard]] Status start(Assignment assignment);
   // Periodically deletes the checkpoints of removed jobs.
   void clean();
-  // Reaps the processes that have exited, and reports the failure of those that could not report it
-  // themselves.
+  // Reaps the child processes that have exited. If a job's process has crashed or exited with an
+  // error, reports the job's failure to the cluster.
   void reap();
   // Periodically kills the jobs that exceed their memory limit.
   void weigh();

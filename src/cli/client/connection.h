@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Connection: a blocking TCP or TLS connection to one node, with timeouts. Internal to the folder.
+// Connection: a blocking TCP or TLS connection to one node, with timeouts. This header is internal
+// to src/cli/client.
 #pragma once
 
 #include <functional>
@@ -19,8 +20,8 @@ struct Attempt {
   // An error code if every request to this address would fail, for example because of a wrong
   // certificate. Otherwise kOk.
   Code refusal = Code::kOk;
-  // True if a waiting call timed out or was aborted, for example because the node did not respond
-  // to probes. It is not repeated on the same node.
+  // True if a blocking call (Call::waits) timed out or was aborted, for example because the node
+  // did not respond to probes. The client then does not reconnect to resend the call to that node.
   bool hopeless = false;
   Answer answer;
 };

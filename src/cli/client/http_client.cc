@@ -115,10 +115,9 @@ void set_age(Duration age, LeaseClock::time_point first, Call& call) {
 
 bool is_over(const Call& call) { return call.is_over && call.is_over(); }
 
-// Returns the error to report after the last attempt has failed with `last`. If an earlier attempt
-// may have taken effect (`maybe_done`), that is kUnknownOutcome. The exception is a non-retryable
-// error, which is returned as it is: all attempts share one idempotency key, so such an error
-// applies to all of them.
+// Returns the error to report after the last attempt has failed with `last`. The code becomes
+// kUnknownOutcome if an earlier attempt may have taken effect (`maybe_done`). A non-retryable error
+// stays unchanged: all attempts share one idempotency key, so the error applies to all of them.
 Status unknown_if(bool maybe_done, const Status& last) {
   const bool decided = row_of(last.code()).retry == Retry::kNo;
   return maybe_done && !decided ? Status(Code::kUnknownOutcome, last.message()) : last;
@@ -157,8 +156,8 @@ struct HttpClient::State {
     const bool reused = connection->usable();
     Attempt attempt = connection->attempt(call, timeout);
     // If a reused connection fails, the server has probably closed it while it was idle. An
-    // idempotent request is then repeated at once on a new connection. Any other write might be
-    // executed twice.
+    // idempotent request is then repeated at once on a new connection. Other requests are not
+    // repeated, because they might be executed twice.
     const bool lost = attempt.reached != Reached::kAnswered;
     if (lost) {
       connection.reset();
@@ -211,9 +210,9 @@ struct HttpClient::State {
     return true;
   }
 
-  // Returns true if the client may use addresses that it learned from the cluster. From the
-  // client's network, such an address may lead to another program. So a password or token is only
-  // sent there with TLS, where the certificate proves that it is a node.
+  // Returns true if the client may connect to addresses that it learned from the cluster. In the
+  // client's network, such an address may belong to an unrelated server. So a client with a
+  // password or token uses these addresses only with TLS, which authenticates the server.
   [[nodiscard]] bool may_go_anywhere() const {
     return options.tls || (options.token.empty() && options.user.empty());
   }
@@ -242,9 +241,9 @@ struct HttpClient::State {
   }
 
   // Sleeps for the backoff with jitter, so that clients do not retry in lockstep. Returns true if
-  // there is time for another attempt. If all attempts of a write were rejected (`was_refused`), it
-  // gives up a little before the deadline. A rushed last attempt could time out, and turn a
-  // definite failure into an unknown outcome.
+  // there is time for another attempt. If all attempts of a write were rejected (`was_refused`),
+  // the client stops retrying a little before the deadline. An attempt with so little time could
+  // time out, which would turn a definite failure into an unknown outcome.
   [[nodiscard]] bool pause(const Call& call, Instant deadline, bool was_refused) {
     if (was_refused && !changes_nothing(call)) {
       deadline = deadline - std::min(options.timeout / 5, kPauseMax);
@@ -299,8 +298,8 @@ Result<Answer> HttpClient::call(const Call& call) {
   state_->is_wait_cut = false;
   const LeaseClock::time_point first = LeaseClock::now();
   for (int tries = 1;; ++tries) {
-    // Send the Idempotency-Age header only if an earlier attempt may have taken effect. The header
-    // lets the cluster reject retries that are too old to deduplicate, which is needless otherwise.
+    // The Idempotency-Age header lets the cluster reject retries that are too old to deduplicate.
+    // That protection is needed only if an earlier attempt may have taken effect.
     if (maybe_done || call.age > Duration() || (call.waits && tries > 1)) {
       set_age(call.age, first, sent);
     }
@@ -334,8 +333,8 @@ Result<Answer> HttpClient::call(const Call& call) {
       if (attempt.refusal != Code::kOk) {
         return unknown_if(maybe_done, failure_of(attempt, asked));
       }
-      // An error response from a node is more informative than a connection error, so do not
-      // overwrite one from an earlier attempt.
+      // If a node has responded to an earlier attempt with an error, keep that error. It is more
+      // informative than this connection error.
       if (!was_told) {
         last = failure_of(attempt, asked);
       }

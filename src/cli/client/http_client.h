@@ -1,12 +1,15 @@
 // SPDX-License-Identifier: Apache-2.0
 // HttpClient: a blocking HTTP client for a cluster. It connects to any node that is up.
 //
-// A call is retried as long as that is safe and time is left: if no connection can be made, if the
-// response says retry "safe", and, for an idempotent call (a read, or one with an Idempotency-Key),
-// if the response was lost. The next attempt goes to the node that a not_leader error names, or
-// else to the next one in the list, with exponential backoff. If the call must not be retried, a
-// lost response is reported as unknown_outcome. A retried write states the time since its first
-// attempt, so that the cluster can reject a retry that is too old to deduplicate.
+// A call is retried until its timeout, in three cases:
+// - No connection can be made.
+// - The error response marks a retry as "safe".
+// - The response was lost, and the call is idempotent (a read, or has an Idempotency-Key).
+// For a call that is not idempotent, a lost response is reported as unknown_outcome.
+//
+// Retries use exponential backoff. If a not_leader error names a node, the retry goes there; other
+// retries go to the next node in the list. A retried write states the time since its first attempt,
+// so that the cluster can reject a retry that is too old to deduplicate.
 //
 // One connection is kept open. An HttpClient must not be used by several threads at once.
 #pragma once
@@ -48,8 +51,8 @@ struct Options {
   std::string token = {};  // with access control: a token, or a user and password
   std::string user = {};
   std::string password = {};
-  // If set, this object discovers the nodes that are not listed in `nodes`. The client falls back
-  // to those while no listed node responds, but never sends them a password or token without TLS.
+  // If set, `others` discovers the nodes that are not listed in `nodes`. The client uses discovered
+  // nodes while no listed node responds, but never sends them a password or token without TLS.
   std::shared_ptr<OtherNodes> others = {};
   // Called before each pause between attempts, with the error of the last attempt and the time
   // since the call began.
@@ -96,7 +99,8 @@ class HttpClient {
   HttpClient(const HttpClient&) = delete;
   HttpClient& operator=(const HttpClient&) = delete;
 
-  // Returns a 2xx or 3xx response, the error in the server's response, or a connection error.
+  // Returns the response if its status is 2xx or 3xx. For any other status, fails with the error
+  // that the server sent. If there is no response, fails with a connection error.
   [[nodiscard]] Result<Answer> call(const Call& call);
   // True if the last call was waiting for a lock, and was cancelled only because the connection
   // broke or the node stopped. Nobody cancelled it on purpose, so the caller may request the lock

@@ -12,8 +12,8 @@ namespace quorate::client {
 namespace {
 
 constexpr std::chrono::minutes kBetweenLessons(1);
-// The timeout for fetching the list of nodes. It is short, because that blocks the caller's own
-// request.
+// The timeout for fetching the list of nodes. It is short because the caller's own request has to
+// wait for the fetch.
 constexpr Duration kStatusTimeout = Duration::seconds(1);
 
 struct ClusterNodes {
@@ -94,8 +94,8 @@ std::string OtherNodes::next(const Options& options) {
     address = addresses_[position_++ % addresses_.size()];
     cluster = cluster_;
   }
-  // Check the identity, because from the client's machine an advertised address such as
-  // 127.0.0.1:8001 may lead to another cluster.
+  // Check that the node at this address belongs to the same cluster. From the client's machine, an
+  // advertised address such as 127.0.0.1:8001 may lead to another cluster.
   return ask_for_nodes(options, address).cluster == cluster ? address : std::string();
 }
 

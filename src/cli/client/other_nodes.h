@@ -39,12 +39,12 @@ class OtherNodes {
   Identity identity;
 
   // Asks `node`, which has just responded, for the addresses of all nodes. This happens at most
-  // once a minute. It is skipped during the first second, so that short-lived commands do not pay
-  // for it.
+  // once a minute. No request is sent in the first second after this object's creation, so that
+  // short-lived commands are not slowed down.
   void learn(const Options& options, const std::string& node);
-  // Returns the address of a discovered node that responds, or an empty string. Each call tries
-  // only one address, because the addresses that nodes advertise may be unreachable from the
-  // client.
+  // Probes the next discovered node in round-robin order. Returns its address if it responds and
+  // belongs to this cluster, and an empty string otherwise. Probing all nodes in one call could
+  // take long, because their advertised addresses may be unreachable from the client.
   [[nodiscard]] std::string next(const Options& options);
 
  private:

@@ -49,8 +49,8 @@ template <class AnyOptions>
          SSL_set1_host(tls, host.c_str()) == 1;
 }
 
-// After a failed handshake, returns the certificate verification error as a message suffix, ":
-// REASON". Returns an empty string if the node's certificate was not the problem.
+// Returns ": REASON" if a handshake failed to verify the certificate, for appending to an error
+// message. Returns an empty string if the node's certificate was not the problem.
 [[nodiscard]] inline std::string verdict_on(const SSL* tls) {
   const long code = SSL_get_verify_result(tls);
   return code == X509_V_OK ? "" : std::string(": ") + X509_verify_cert_error_string(code);

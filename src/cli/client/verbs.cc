@@ -32,8 +32,8 @@ struct Given {
 };
 using Kind = Given::Kind;
 
-// Converts a request struct to a tree of `Given` values. With `is_example`, each list gets one item
-// with default values, from which drop_defaults() learns the defaults of items.
+// Converts a request struct to a tree of `Given` values. If `is_example` is true, each list gets
+// one item with default values. drop_defaults() compares the items of a real request with it.
 class GivenSink final : public verb::FieldSink {
  public:
   static Given collect(const verb::Printable& fields, bool is_example) {
@@ -285,8 +285,8 @@ Result<std::shared_ptr<Body>> parse_body(std::string text, const std::string& or
 
 namespace {
 
-// AnswerInput fills an answer struct from one JSON value of a response, `part`. A field that the
-// response lacks, or has with another type, keeps its value.
+// AnswerInput fills a struct from `part`, a JSON value within a response. A field of the struct is
+// left unchanged if it is missing from the JSON, or has the wrong type there.
 class AnswerInput final : public verb::MutableVisitor {
  public:
   AnswerInput(const json::value& part, Body& body) : part_(part), body_(body) {}
@@ -420,7 +420,8 @@ std::optional<uint64_t> AnswerInput::number(std::string_view name) const {
   }
 }
 
-// Reads a duration in the form of a response ("lease_ms": 12) or of json_of() ("lease": "12ms").
+// Reads a duration in either of two forms: "lease_ms": 12, as nodes send it, or "lease": "12ms", as
+// json_of() writes it.
 std::optional<Duration> AnswerInput::duration(std::string_view name) const {
   std::optional<uint64_t> millis = number(std::string(name) + "_ms");
   const std::string_view word = millis ? "" : text(name).value_or("");
@@ -440,9 +441,8 @@ std::optional<Stamp> AnswerInput::stamp(std::string_view name, const verb::Rule&
     return find(key) == nullptr ? std::nullopt : std::optional(Stamp::never());
   }
   const Stamp stamp = Stamp::from_millis(static_cast<int64_t>(*millis));
-  // Derive the node's current time from the response, by adding a timestamp and the age reported
-  // for it. This does not work for an age of zero, which the node also reports for timestamps in
-  // the future.
+  // A timestamp plus its reported age gives the node's current time. An age of zero is not usable,
+  // because the node also reports zero for a timestamp in the future.
   const std::optional<Duration> age = rule.age.empty() ? std::nullopt : duration(rule.age);
   if (age && *age > Duration()) {
     body_.now = stamp + *age;

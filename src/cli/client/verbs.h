@@ -14,7 +14,8 @@
 //   2. A field that the response lacks keeps its default value, and unknown fields are ignored.
 //   3. The caller decides whether a call may be repeated (Call in http_client.h).
 //
-// The work is done in verbs.cc, by the field tables of the structs (verb/field_table.h).
+// verbs.cc encodes and decodes the structs generically, using their field tables
+// (verb/field_table.h).
 #pragma once
 
 #include <algorithm>
@@ -52,9 +53,9 @@ struct Fields {
   }
 };
 
-// Additional request fields as (name, text) pairs, which the node parses. They carry `wait` and the
-// values of command-line flags, and override fields of the request struct. If the request has a
-// JSON body, only string and duration fields can be set this way.
+// Extra request fields as (name, text) pairs, such as `wait` and the values of command-line flags.
+// The client sends the texts unparsed. A pair overrides the request struct's field of the same
+// name. If the request has a JSON body, only string and duration fields can be set this way.
 using Texts = std::vector<std::pair<std::string, std::string>>;
 [[nodiscard]] Texts waiting_for(Duration wait);
 
@@ -62,8 +63,8 @@ using Texts = std::vector<std::pair<std::string, std::string>>;
 // verb must declare its route (Verb::http).
 [[nodiscard]] Call call_of(const verb::Verb& verb, const Fields& fields, Call how,
                            const Texts& more = {});
-// Returns a Call with an idempotency key, to be passed as `how`. The write then takes effect once,
-// even if it is sent several times.
+// Returns call options with an idempotency key, for the `how` argument of ask() and call_of(). The
+// write then takes effect once, even if it is sent several times.
 [[nodiscard]] Call with_key(std::string key = new_idempotency_key());
 // Returns the fields as a JSON request body.
 [[nodiscard]] std::string json_of(const Fields& fields);
@@ -83,8 +84,8 @@ struct Body {
   Stamp now = {};                        // the node's clock, if the response reveals it
 };
 
-// Received is an answer struct together with the response that its strings point into. Copies share
-// the response.
+// Received<T> is a decoded response of type T. It keeps alive the Body that T's string views point
+// into. Copies share that Body.
 template <class T>
 struct Received : T {
   std::shared_ptr<const Body> body = {};
@@ -94,8 +95,8 @@ struct Received : T {
   [[nodiscard]] bool has(std::string_view field) const {
     return body->tree.is_object() && body->tree.get_object().contains(field);
   }
-  // These return the time elapsed since `stamp` and the time remaining until `stamp`, by the node's
-  // clock when it responded. They work only if the response reveals that clock, by reporting a
+  // These return the time since `stamp` and the time until `stamp`, measured from the moment when
+  // the node responded. That moment is derived from the response, which must therefore contain a
   // timestamp together with its age or remaining time (Rule::age, Rule::left).
   [[nodiscard]] Duration age_of(Stamp stamp) const {
     return std::max(body->now - stamp, Duration());
@@ -105,10 +106,10 @@ struct Received : T {
   }
 };
 
-// FormOf<T> selects the struct into which a client decodes an answer of type T. If T declares a
-// public form, T::Shown, nodes send that form and the client decodes into it. But a T::Shown
-// without a default constructor is only a view of a T, and cannot be filled. The client then
-// decodes into T, and gets only the fields common to both types.
+// FormOf<T> is the struct into which a client decodes a response of type T. Some types declare a
+// separate struct, T::Shown, that nodes send to clients. FormOf<T> is T::Shown if that struct
+// exists and has a default constructor, and T otherwise. A T::Shown without a default constructor
+// is a read-only view. In that case, the client gets only the fields that T and T::Shown share.
 template <class T>
 struct FormOf : std::type_identity<T> {};
 template <class T>
@@ -149,7 +150,7 @@ template <class T>
 // Sends a verb and reads its answer. `http` is an HttpClient, or any object with the same call().
 template <verb::Declared V, class Http>
 [[nodiscard]] Answered<V> ask(Http& http, const V& verb, Call how = {}, const Texts& more = {}) {
-  static_assert(!V::kVerb.http.empty(), "the verb must name its route");
+  static_assert(!V::kVerb.http.empty(), "the verb must declare an HTTP route in Verb::http");
   return received<AnswerOf<V>>(
       body_of(http.call(call_of(V::kVerb, Fields(verb), std::move(how), more))));
 }

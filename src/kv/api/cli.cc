@@ -66,8 +66,8 @@ constexpr Flag kImportFlags[] = {
 
 // Every optional field with documentation becomes a flag, except for these.
 constexpr std::string_view kNoFlags[] = {"by", "return_previous"};
-// The help shows a placeholder after each flag, as in "--start KEY". It normally follows from the
-// field's type. The fields below have a more specific placeholder.
+// The help shows a placeholder after each flag, as in "--start KEY". The field's type normally
+// determines the placeholder. This table overrides it for some fields.
 constexpr std::pair<std::string_view, std::string_view> kValueNames[] = {
     {"if_modified", "REVISION"},
     {"prefix", "PREFIX"},
@@ -77,9 +77,9 @@ constexpr std::pair<std::string_view, std::string_view> kValueNames[] = {
 
 constexpr size_t kMany = limits::kBatchItemsMax;
 
-// Fills in a CLI command from `verb`, the declaration of the request that the command sends. It
-// adds the summary (unless the command has its own), the detailed help, and a flag for each
-// optional field. The result points into static storage that is never freed.
+// Returns `command` with a default summary, detailed help, and a flag for each optional field. All
+// three come from `verb`, the declaration of the request that the command sends. The result points
+// into static storage that is never freed.
 Command with_verb(const VerbInfo& verb, Command command) {
   static std::deque<std::string> texts;
   static std::deque<std::vector<Flag>> flag_lists;

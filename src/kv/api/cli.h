@@ -26,13 +26,14 @@ namespace quorate::cli {
 // arguments, and optional fields from flags. The field "value" is not read here.
 [[nodiscard]] Result<boost::json::object> fields_given(const Session& session,
                                                        const verb::VerbInfo& verb);
-// Sends the HTTP request for the command or query `verb`, with these fields. It adds the keyspace,
-// fence and consistency from the command line's flags.
+// Sends the command or query `verb` as an HTTP request with these fields. The keyspace, the fencing
+// token and the read consistency come from the command-line flags.
 [[nodiscard]] Result<client::Answer> send_verb(Session& session, const verb::VerbInfo& verb,
                                                const boost::json::object& fields,
                                                std::string value = {});
-// Runs a whole CLI command: reads the fields and the value, sends the request, and prints the
-// response with the request's output template (Verb::said), such as "ok, version {version}".
+// Runs a CLI command that needs no code of its own. Builds the request for `verb` from the command
+// line, sends it, and prints the response. The output format is the template Verb::said, such as
+// "ok, version {version}".
 [[nodiscard]] Exit run_declared(Session& session, const verb::VerbInfo& verb);
 
 // ---- commands that need more than run_declared() ------------------------------------------------

@@ -32,12 +32,13 @@ size_t size_of(const Strings& words) {
 
 // ---- reading -----------------------------------------------------------------------------------
 
-// Runs HPEXPIRETIME commands. If the server does not have that command, its fields never expire,
-// and the replies are null.
+// Runs HPEXPIRETIME commands on `source`. A server without that command has no hash field TTLs, so
+// the result is then a null reply for each command.
 Result<std::vector<ReplyTree>> read_field_expiries(Peer& source,
                                                    const std::vector<Strings>& commands) {
   Result<std::vector<ReplyTree>> replies = source.run(commands);
-  // A Quorate node rejects HPEXPIRETIME with kPreconditionFailed until its upgrade is finalized.
+  // A Quorate cluster that was upgraded from a release without HPEXPIRETIME rejects the command
+  // with kPreconditionFailed until the upgrade is finalized.
   const Code code = replies.status().code();
   if (code == Code::kInvalidArgument || code == Code::kPreconditionFailed ||
       (replies.ok() && !replies->empty() && replies->front().is_error() &&
@@ -173,10 +174,10 @@ class CollectionReader {
     return Status::success();
   }
 
-  // Copies the pending entries of a consumer group by means of XCLAIM. A pending entry may have
-  // been deleted from the stream, but XCLAIM needs it to exist. So a placeholder is added and
-  // claimed for each id, before the real entries are copied. The placeholders are then removed with
-  // XTRIM instead of XDEL, which would raise the stream's maximum deleted ID.
+  // Copies the pending entries of a consumer group with XCLAIM. XCLAIM works only on existing
+  // entries, but a pending entry may have been deleted from the stream. So a placeholder entry is
+  // added and claimed for each pending id, before the real entries are copied. XTRIM then removes
+  // the placeholders. XDEL is not used, because it would raise the stream's maximum deleted ID.
   Status read_pending(const std::string& group) {
     for (std::string from = "-"; !from.empty();) {
       const Result<std::vector<ReplyTree>> replies = source_.run(
@@ -195,9 +196,9 @@ class CollectionReader {
           sink_.failures.emplace(
               key_, "it has a pending entry released with XNACK, which Quorate does not support");
         }
-        // NOMKSTREAM has no effect here, except that it makes the command look different. A copy is
-        // verified by hashing these commands, and a placeholder must not get the same hash as a
-        // real entry with an empty field.
+        // Add a placeholder entry. Verification compares hashes of the emitted commands, so this
+        // XADD must look different from the XADD of a real entry with an empty field. That is the
+        // only purpose of NOMKSTREAM here.
         RETURN_IF_ERROR(emit({"XADD", key_, "NOMKSTREAM", id, "", ""}));
         RETURN_IF_ERROR(
             emit({"XCLAIM", key_, group, each.at(1).text, "0", id, "RETRYCOUNT", each.at(3).text,

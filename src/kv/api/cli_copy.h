@@ -18,8 +18,8 @@ namespace quorate::cli {
 class KeySink {
  public:
   virtual ~KeySink() = default;
-  // Receives one command that rebuilds `key`. All commands for a key arrive consecutively, and
-  // together they replace its old content.
+  // Receives one of the commands that rebuild `key`. All commands for a key arrive consecutively.
+  // Running them all replaces any previous value of the key.
   [[nodiscard]] virtual Status add_command(const std::string& key, Strings command) = 0;
 
   std::map<std::string, std::string> failures;  // the reason, for each key that cannot be copied

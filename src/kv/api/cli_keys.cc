@@ -29,7 +29,8 @@ template <class V>
       client::body_of(send_verb(session, kv::kInfoOf<V>, fields)));
 }
 
-// Returns the value of a string. For a collection, it returns the type and count: "(list of 3)".
+// Returns the text to print for a key: the value if the key holds a string, or the type and element
+// count if it holds a collection, as in "(list of 3)".
 [[nodiscard]] inline std::string value_or_type(const kv::ShownItem& item) {
   return item.type.empty()
              ? std::string(item.value)
@@ -83,8 +84,8 @@ std::string parts_of(Session& session, const json::object& element) {
   return line;
 }
 
-// Prints the page of a collection in `answer`, and then fetches and prints the remaining pages.
-// With --json, each page is one line.
+// Prints all elements of a collection, such as a list. `answer` holds the first page, and the
+// remaining pages are fetched here. With --json, each page is one line.
 Exit print_elements(Session& session, const Target& target, Result<Answer> answer) {
   const std::string type(answer->header("Quorate-Type").value_or(""));
   while (answer.ok() && answer->header("Quorate-Type") == type) {
@@ -282,7 +283,7 @@ auto ask_for(Session& session, bool keys_only) {
       session, {{"keys", key_list(session.arguments().words)}, {"keys_only", keys_only}});
 }
 
-// Reads the fields of a scan or delete-range from the command line. The prefix may be given with
+// Builds a scan or delete-range request from the command line. The key prefix may be given with
 // --prefix, or as a positional argument.
 Result<json::object> range_given(const Session& session, const verb::VerbInfo& verb) {
   const Arguments& arguments = session.arguments();
@@ -297,7 +298,8 @@ Result<json::object> range_given(const Session& session, const verb::VerbInfo& v
   return fields;
 }
 
-// Prints one page, and sets the query to the next one. Returns false at the end.
+// Fetches and prints one page, and updates `query` to request the next page. Returns false if there
+// is no next page.
 Result<bool> print_page(Session& session, const verb::VerbInfo& verb, json::object& query,
                         uint64_t& left) {
   query["limit"] = std::min<uint64_t>(left, limits::kBatchItemsMax);
@@ -331,7 +333,7 @@ Exit print_pages(Session& session, const verb::VerbInfo& verb, Result<json::obje
   return Exit::kDone;
 }
 
-// Prints the total count of a command that has sent several requests.
+// Prints `count`, the number of affected keys, summed over all requests that a command has sent.
 Exit print_count(Session& session, const verb::Verb& verb, uint64_t count) {
   const json::object sum = {{"count", count}};
   session.print(session.json() ? json::serialize(sum) + "\n" : said_of(verb, sum));
@@ -597,7 +599,8 @@ Exit kv_watch(Session& session) {
     if (status.ok() && follower.is_enough()) {
       return Exit::kDone;
     }
-    // The stream has ended or broken, because the node stops or has failed.
+    // The node has stopped or failed, so reconnect. If the watch has made progress, resume from the
+    // new cursor and restart the retry timeout.
     if (follower.moved()) {
       retry_timer = session.retry_timer();
       after = follower.cursor();

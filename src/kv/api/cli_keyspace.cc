@@ -161,7 +161,7 @@ constexpr Flag kChangeFlags[] = {kKeysMax, kBytesMax, kCompressAbove};
 
 const Command kKeyspaceCommands[] = {
     {"create", "NAME", "Create a keyspace.",
-     "With one partition, a transaction can use any of its keys. With more partitions, several\n"
+     "With one partition, a transaction can combine any keys. With more partitions, several\n"
      "nodes share the load. Examples:\n"
      "  quorate keyspace create orders --keys-max 1000000\n"
      "  quorate keyspace create sessions --partitions 12\n"

@@ -22,7 +22,7 @@ using kv::Strings;
 class Peer {
  public:
   virtual ~Peer() = default;
-  // Returns a reply for each command, which may be an error. Commands on one key run in order.
+  // Returns one reply per command, including error replies. Commands on the same key run in order.
   [[nodiscard]] virtual Result<std::vector<ReplyTree>> run(
       const std::vector<Strings>& commands) = 0;
   // Runs one command. Unlike run(), it turns an error reply into a failed Result.
@@ -96,8 +96,8 @@ class RedisChanges {
   RedisPeer peer_;
 };
 
-// An installed redis-server or valkey-server that has loaded an RDB file. It listens only on a Unix
-// socket in a private directory, and never writes the file.
+// Runs the locally installed redis-server or valkey-server in order to read an RDB file. That
+// server listens only on a Unix socket in a private directory, and never modifies the RDB file.
 class RdbServer {
  public:
   RdbServer() = default;
@@ -107,7 +107,7 @@ class RdbServer {
 
   // True if the path is a regular file that begins like an RDB file.
   [[nodiscard]] static bool is_rdb(const std::string& path);
-  // Returns when the file is loaded, and `peer` is connected to the server.
+  // Starts the server, connects `peer` to it, and waits until the RDB file `path` is loaded.
   [[nodiscard]] Status start(const std::string& path, RedisPeer& peer);
 
  private:

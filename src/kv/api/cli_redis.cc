@@ -166,10 +166,12 @@ class RedisImport {
                                          database.keyspace + " evicts keys, so nothing was copied");
   }
 
-  // Reads which hash slots the source owns, if it is one master of a Redis Cluster. Keys of other
-  // slots in Quorate were imported from other masters, so they must not be reported or deleted.
+  // Reads which hash slots the source owns, if it is one master of a Redis Cluster. Quorate may
+  // already have keys of other slots, imported from other masters. This import must not delete
+  // those keys or report them as differences.
   Status read_slots() {
-    session_.io().error("quorate: this is one node of a Redis Cluster; import each master\n");
+    session_.io().error(
+        "quorate: the source is one node of a Redis Cluster; run the import for each master\n");
     const Result<ReplyTree> nodes = source_.ask({"CLUSTER", "NODES"});
     RETURN_IF_ERROR(nodes);
     const std::string own =
@@ -381,7 +383,8 @@ class RedisImport {
     return compare_keys(source_, target, again);
   }
 
-  // Sorts the keys of a database, and removes those that have failed or that Quorate cannot store.
+  // Sorts and deduplicates the list database.keys. Drops from the list the keys that are already
+  // recorded as failures, and those that Quorate cannot store.
   Status prepare_keys(Database& database) {
     Strings& keys = database.keys;
     std::ranges::sort(keys);
@@ -454,12 +457,13 @@ class RedisImport {
     return calls;
   }
 
-  // True if a SWAPDB may have run in Redis since the last call. SWAPDB sends no invalidations, so
-  // this function watches the command's counter in INFO commandstats.
+  // True if a SWAPDB may have run in Redis since the last call. Redis does not report the keys that
+  // SWAPDB changes, so this function watches the SWAPDB counter in INFO commandstats.
   //
-  // CONFIG RESETSTAT could hide a swap, so it is treated like one. The statistics were reset if any
-  // counter has decreased, or if our own INFO calls have not increased the counter for INFO. If
-  // Redis reports no statistics at all, a swap is assumed once, in the last round of copying.
+  // It also returns true after CONFIG RESETSTAT, which could hide a swap. A reset shows in two
+  // ways: a counter has decreased, or the INFO counter has not grown despite our own INFO calls.
+  //
+  // If Redis reports no statistics, the result is true only in the last round of copying.
   bool may_have_swapped(Round round) {
     auto before = std::exchange(calls_, count_calls());
     if (calls_.empty()) {
@@ -492,9 +496,9 @@ class RedisImport {
     return each_batch("comparing", &RedisImport::compare);
   }
 
-  // Lists the keys that exist on only one side. That can happen even to a verified key, because
-  // Quorate may have evicted it since. The user's application is down for the switchover, so this
-  // must be fast: it only reads the key names if the key counts differ.
+  // Lists the keys that exist only in Redis or only in Quorate. Even a verified key may be missing,
+  // because Quorate may have evicted it since. This runs while the user's application is stopped
+  // for the switchover, so it saves time by skipping the scan if the key counts are equal.
   Status list_unmatched(Database& database) {
     RETURN_IF_ERROR(select(database));
     const Result<client::Answer> stats =
@@ -647,8 +651,9 @@ Exit kv_import_redis(Session& session) {
   return import.failed == 0 ? Exit::kDone : Exit::kRefused;
 }
 
-// Exports all 16 databases of a keyspace. If --keyspace names one database, such as "shop:db3" or
-// "default", it exports only that.
+// Exports all 16 Redis databases of a keyspace as Redis commands. --keyspace can also select a
+// single database: "shop:db3" is database 3 of the keyspace "shop", and "default" is database 0 of
+// the default keyspace.
 Status export_resp(Session& session, const ExportOutput& output, uint64_t& exported) {
   const std::optional<std::string> only = session.arguments().value("--keyspace");
   RespExport sink(output);

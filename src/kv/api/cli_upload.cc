@@ -62,7 +62,8 @@ Status Upload::add(const json::object& entry) {
     return gone_.size() < limits::kBatchItemsMax ? Status::success() : finish();
   }
   if (gone_keys_.contains(get_bytes(item, "key"))) {
-    // Send the pending deletion first, or it would remove the value that is stored now.
+    // An earlier deletion of this key is still buffered. Send it now: finish() sends deletions
+    // after puts, so it would otherwise delete the new value.
     RETURN_IF_ERROR(finish());
   }
   copy_bytes(entry, "value", item);

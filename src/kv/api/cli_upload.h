@@ -22,9 +22,10 @@ class Upload {
   // had left at that time, counted from now. If not, keys keep their absolute expiry times.
   Upload(Session& session, std::string keyspace, std::optional<uint64_t> then = {});
 
-  // Accepts {"key","value","expires_at_ms" or "ttl"} or {"key","gone":true}, with bytes also as
-  // "..._base64". An expired key is deleted, or skipped if leave_ended() was called. A later entry
-  // for a key replaces an earlier one. Returns kInvalidArgument if the entry has no key.
+  // Adds a write, {"key","value"}, or a deletion, {"key","gone":true}. A write may also have
+  // "expires_at_ms" or "ttl". Binary data goes into "key_base64" and "value_base64". An entry that
+  // has already expired deletes its key; after leave_ended(), such entries are skipped. The last
+  // entry for a key wins. Returns kInvalidArgument if the entry has no key.
   [[nodiscard]] Status add(const boost::json::object& entry);
   [[nodiscard]] Status finish();
   void leave_ended() { leaves_ended_ = true; }

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// The HTTP endpoints of the key-value service. Each operation needs one row in the table; its path,
-// fields, response and documentation follow from its declaration (kv/form.h, kv/responses.h).
+// The HTTP endpoints of the key-value service. Each operation needs one KvRoute in the route table
+// below. Its path, fields, response and documentation are derived from the operation's declaration
+// (kv/form.h, kv/responses.h).
 #include "kv/api/http.h"
 
 #include <algorithm>
@@ -33,8 +34,8 @@ struct Asked {
 // Adds ETag, and the headers with the type, version and expiry.
 void add_item_headers(const kv::Item& item, Response& response);
 
-// Builds a response whose body is a JSON object. The functions are not inlined, because each
-// route's template would get its own copy of their code.
+// Builds a response whose body is a JSON object. The methods are noinline to keep the binary small:
+// inlining would copy them into the handler of every route.
 class JsonResponse {
  public:
   [[gnu::noinline]] JsonResponse() {
@@ -85,9 +86,10 @@ class KvRows {
   void get_any(const kv::Get& get, const kv::ReadOptions& options, const Responder& responder);
   void send_item(const kv::Get& get, const Responder& responder, Status status,
                  const kv::Item& item, const state::Origin& origin);
-  // Responds with a page of a collection. REQUIRES: the caller may read it.
+  // Responds with a page of a collection. REQUIRES: the client has read access to the key.
   [[nodiscard]] Status browse(const Asked& asked, const kv::Item& item, const Responder& responder);
-  // Returns a callback that responds with the fields that `write` writes, or with the error.
+  // Returns a callback that sends an operation's result or error to the client. The function
+  // `write` converts a successful result to JSON fields.
   template <class T, class Write>
   auto answer(const Responder& responder, Write write) const;
 
@@ -148,8 +150,8 @@ auto read_options_of(const Request& request) {
 }
 
 // Parses a command or query from the query string or the JSON body, and owns the memory that the
-// result points into. The functions are not inlined, because each route's template would get its
-// own copy of their code.
+// result points into. The methods are noinline to keep the binary small: inlining would copy them
+// into the handler of every route.
 class VerbReader {
  public:
   [[gnu::noinline]] VerbReader(const Asked& asked, bool has_json_body)
@@ -250,14 +252,14 @@ constexpr KvRoute declared(KvRun run = &KvRows::declared<V, kCall>) {
 }
 
 constexpr std::string_view kKvGroup = "Keys and values";
-constexpr std::string_view kSameForBytes = "The same parameter in base64, for binary data.";
+constexpr std::string_view kSameForBytes = "Base64 form of the parameter, for binary data.";
 
 constexpr Parameter kKeyspace = {"keyspace", In::kQuery, "string",
                                  "The keyspace to use. You can also set it with the "
                                  "Quorate-Keyspace header. Default: 'default'."};
 constexpr Parameter kFence = {"fence", In::kQuery, "string",
                               "A fencing token, as LOCK=TOKEN. The write is rejected if a later "
-                              "holder of the lock has already written to the same partition of the "
+                              "holder of the lock has already written to the same Raft group and "
                               "keyspace. You can also use the Quorate-Fence header."};
 constexpr Parameter kFenceDomain = {"fence_domain", In::kQuery, "integer",
                                     "The domain of the lock named in 'fence'. Default: 0."};
@@ -286,7 +288,7 @@ constexpr Parameter kWatch[] = {
     {"prefix", In::kQuery, "string", "Watch only keys with this prefix. Default: all keys."},
     {"prefix_base64", In::kQuery, "string", kSameForBytes},
     {"after", In::kQuery, "string",
-     "Resume after this cursor of an earlier watch. If all keys of the prefix are in one group, a "
+     "Resume after the event with this cursor. If all watched keys are in one Raft group, a "
      "revision works too. Default: start now."},
     {"format", In::kQuery, "string",
      "'lines' for JSON lines (default), or 'events' for server-sent events."},
@@ -383,8 +385,8 @@ constexpr KvRoute kKvRoutes[] = {
 
 // ---- from a row to a route ----------------------------------------------------------------------
 
-// A route with its documentation. `text` points into `parameters` and `texts`, so the route's
-// handler keeps this struct alive.
+// A route with its documentation. The route's handler must keep this struct alive, because the
+// views in `text` point into `parameters` and `texts`.
 struct BoundRoute {
   std::shared_ptr<KvRows> rows;
   kv::Keyspaces& keyspaces;
@@ -473,8 +475,9 @@ void describe_route(const verb::VerbInfo& info, BoundRoute& route) {
   route.text.parameters = parameters;
 }
 
-// Rejects a body on a route that reads none. It would be ignored silently: an increment with the
-// body {"by":5} would add 1. An empty JSON object is allowed, because some clients always send one.
+// Rejects a request body if the route takes none. Ignoring the body would hide mistakes: an
+// increment with the body {"by":5} would add 1. An empty JSON object is allowed, because some
+// clients always send one.
 Status check_no_body(const Request& request, const RouteText& text) {
   if (text.body != Body::kNone || request.method == Method::kGet || request.body.empty()) {
     return Status::success();
@@ -568,8 +571,8 @@ Response value_response(const Request& request, const kv::Item& item, bool meta,
   Response response;
   const bool is_json =
       meta || request.header("Accept").value_or("").starts_with("application/json");
-  // Never respond with 304 Not Modified if the key has a TTL and the response is JSON. Its field
-  // ttl_ms keeps changing, even if the key does not.
+  // Never respond with 304 Not Modified if the key has a TTL and the response is JSON. The
+  // response's field ttl_ms counts down, even while the key is unchanged.
   const bool counts_down = is_json && item.expires != Stamp::never();
   if (!counts_down && names_tag(request.header("If-None-Match").value_or(""), tag_of(item))) {
     response.status = 304;
@@ -635,7 +638,7 @@ Status KvRows::get(const Asked& asked, const Responder& responder) {
   return Status::success();
 }
 
-// Uses GetMany with one key, because a Get fails with wrong_type if the key is a collection.
+// Reads the key with a GetMany query, because a Get fails with wrong_type on a collection.
 void KvRows::get_any(const kv::Get& get, const kv::ReadOptions& options,
                      const Responder& responder) {
   api_.get_many(
@@ -690,7 +693,7 @@ kv::Compare read_compare(verb::FieldSource& source) {
   }
   const auto exists = source.flag({"exists"});
   const auto is = source.text({"is"});
-  // "exists" is a comparison of the version with 0, which is the version of a missing key.
+  // A missing key has version 0. So exists=true means version != 0, and false means version = 0.
   const std::string_view name = exists.value_or(false) ? "!=" : is.value_or("=");
   const auto* const relation = std::find(kRelations.begin(), kRelations.end(), name);
   if (relation == kRelations.end()) {
@@ -705,9 +708,8 @@ kv::Compare read_compare(verb::FieldSource& source) {
   return compare;
 }
 
-// Reads one operation of a transaction. `name` is its field "op", such as "put", and selects the
-// alternative of `op` into which the other fields are read. Returns false if no alternative has
-// that name.
+// Reads one operation of a transaction from `form` into `op`. `name`, such as "put", selects the
+// type of the operation. Returns false if the name is unknown.
 template <class... V>
 bool read_op(std::string_view name, kv::Form& form, std::variant<V...>& op) {
   return ((name == V::kVerb.name && (op = form.read<V>(), true)) || ...);
@@ -811,10 +813,10 @@ kv::Run run_in(kv::KeyspaceId keyspace, std::string_view commands) {
       .keyspace = kv::parent_keyspace(keyspace), .db = kv::db_of(keyspace), .commands = commands};
 }
 
-// Runs read-only Redis commands, and guarantees a reply to at least the first. They are first sent
-// as a query, which is cheap but must finish quickly. If even the first command takes too long for
-// that, they are sent again to run on the leader like a script (speculatively). In that mode, a
-// command can yield to the event loop.
+// Runs read-only Redis commands, and guarantees a reply to at least the first command. The commands
+// are sent as a query, which is cheap but must finish quickly. If the query ends without any reply,
+// they are resent for speculative execution on the leader, like a script. There, a command may take
+// long, because it can yield to the event loop.
 void read_by_commands(kv::Api& api, GroupId group, const kv::Run& run,
                       const kv::ReadOptions& options, verb::DoneOf<kv::Run> done) {
   api.run_query(group, run, options,
@@ -943,8 +945,8 @@ bool take_words(std::string_view& body, std::vector<std::string_view>& words) {
   return true;
 }
 
-// Serves one request to /v1/kv:commands. It sorts the commands by group, runs them in one group
-// after the other, and returns the replies in the order of the request.
+// Serves one request to /v1/kv:commands. Splits the commands into one batch per Raft group, runs
+// the batches sequentially, and returns the replies in the order of the request.
 class Commanding : public std::enable_shared_from_this<Commanding> {
  public:
   Commanding(kv::Api& api, Responder responder, const Asked& asked,

@@ -19,8 +19,9 @@
 
 namespace quorate::http {
 
-// A batch of Redis commands that came in over HTTP and is still waiting for its Raft group. When
-// the node reports a long-running command, it searches these entries for the client that sent it.
+// A batch of Redis commands that came in over HTTP and is still waiting for its Raft group. The
+// node keeps a list of these batches, so that it can report which client sent a long-running
+// command.
 struct PendingRun {
   const Request& request;
   GroupId group = {};

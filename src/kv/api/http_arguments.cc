@@ -45,9 +45,9 @@ Result<std::string_view> decode_field(std::string_view name, bool has_text, std:
   return std::string_view(texts.emplace_front(std::move(*bytes)));
 }
 
-// Converts the ETag of an If-Match header to a condition. An ETag begins with the revision of the
-// key's last change; the version would not do, because it repeats when a key is deleted and created
-// again. The expiry time that may follow in the tag is ignored.
+// Converts the ETag of an If-Match header to a condition. An ETag is the revision of the key's last
+// change, optionally followed by an expiry time, which is ignored here. The key's version counter
+// cannot serve as an ETag, because it restarts when the key is deleted and created again.
 Result<kv::Condition> tag_condition(std::string_view text) {
   if (text.size() >= 2 && text.front() == '"' && text.back() == '"') {
     text = text.substr(1, text.size() - 2);

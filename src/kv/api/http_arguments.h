@@ -72,9 +72,9 @@ class KvBody final : public verb::FieldSource {
   size_t known_count_ = 0;
 };
 
-// Reads Idempotency-Key, timeout, fence and fence_domain.
+// Parses the header Idempotency-Key and the query parameters timeout, fence and fence_domain.
 [[nodiscard]] Result<kv::WriteOptions> read_write_options(const Request& request);
-// Reads consistency, bound and timeout.
+// Parses the query parameters `consistency`, `bound` (the maximum staleness) and `timeout`.
 [[nodiscard]] Result<kv::ReadOptions> read_read_options(const Request& request);
 // Converts the headers If-None-Match and If-Match to a condition, and stores it in `condition`.
 // Fails if the query string has already set a different condition there.

@@ -15,8 +15,8 @@ namespace quorate::http {
 namespace {
 
 constexpr std::string_view kCompacted = R"({"compacted":true})";
-// A change whose values have at least this size is encoded once, and shared through LargeChanges.
-// For a smaller one, the lookup would take as long as the encoding.
+// If a change's values have at least this size, its JSON is encoded once and cached for all watches
+// (LargeChanges). For a smaller change, a cache lookup would take as long as encoding it again.
 constexpr size_t kLargeBytes = 4 * 1024;
 // A large change is written in pieces of this size.
 constexpr size_t kPieceBytes = 64 * 1024;
@@ -90,9 +90,9 @@ class WatchStream final : public EventStream<kv::Watches::Sink> {
     send(name_of(change.kind), body + end);
   }
   void on_page(size_t changes) override { has_moved_ = changes == 0; }
-  // Sends a "progress" event if the cursor has advanced past changes that did not match the watch.
-  // A stream of JSON lines gets the event on every heartbeat, as a keep-alive. Server-sent events
-  // have their own keep-alive pings.
+  // Sends the client its current cursor in a "progress" event. A stream of JSON lines gets the
+  // event on every heartbeat, as a keep-alive. Server-sent events have their own keep-alive, so
+  // they get it only if the cursor has advanced past changes that did not match the watch.
   void on_heartbeat() override {
     large_.clear();  // frees the cache; a lagging stream encodes its change again
     if (has_room() && (std::exchange(has_moved_, false) || !events_)) {
@@ -118,8 +118,8 @@ class WatchStream final : public EventStream<kv::Watches::Sink> {
       }
     }
     sent_at_ = bytes > 0 || sent_at_ == Instant::never() ? now : sent_at_;
-    // If the memory for large changes is used up, disconnect a client that has stopped reading. Its
-    // stream ends in the middle of a change, so it will resume from the cursor before that change.
+    // A client that has stopped reading keeps its queued large changes in memory. Disconnect it if
+    // that memory runs out. On reconnecting, it resumes after the last change that it got in full.
     const bool is_stuck = !large_.has_room() && now - sent_at_ >= listener::kStuckTime;
     if (is_stuck || !stream_->open() || (pieces_.empty() && is_over_)) {
       pieces_.clear();

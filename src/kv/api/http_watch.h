@@ -3,8 +3,8 @@
 //
 // A watch is a stream of events, each of them a JSON object. They are sent as JSON lines
 // (application/x-ndjson), or as server-sent events if the client accepts text/event-stream. Each
-// event has a cursor from which the client can resume; it is also the id of a server-sent event. A
-// cursor consists of group:revision pairs, as in "1:204,2:77".
+// event has a cursor from which the client can resume; server-sent events use the cursor as their
+// id. A cursor consists of group:revision pairs, as in "1:204,2:77".
 //
 // The first event is "ready". An occasional "progress" event advances the cursor past changes that
 // did not match, and shows that the stream is alive. If the client loses its right to read the
@@ -28,7 +28,8 @@ class LargeChanges {
  public:
   using Text = std::shared_ptr<const std::string>;
 
-  // Returns the JSON object without its closing brace.
+  // Returns the change as a JSON object without the closing brace, so that the caller can append
+  // the cursor.
   [[nodiscard]] Text json_of(GroupId group, const kv::Change& change);
   // False if the encoded changes that are still in use have reached their memory limit. Watches
   // then pause until slow clients have caught up or have been disconnected.
@@ -59,8 +60,8 @@ class KeyWatches {
   // The arguments must outlive this object.
   KeyWatches(kv::Api& api, const env::Clock& clock, env::Timer& timer);
 
-  // Starts a watch, which responds later. Returns an error, without responding, if the request is
-  // invalid.
+  // Starts a watch, which sends its events through `responder`. If the request is invalid, returns
+  // an error and sends nothing.
   [[nodiscard]] Status watch(kv::KeyspaceId keyspace, const Request& request,
                              const Responder& responder);
 

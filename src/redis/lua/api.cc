@@ -276,8 +276,8 @@ std::string_view command_error(const Job& job) {
                ? kNotAllowed
                : "ERR Unknown Redis command called from script";
   }
-  // At format level 1 and later, a script may call a blocking command, which then times out
-  // immediately, as it does in a transaction. At level 0, such a call is an error.
+  // If the cluster's format version (`level`) is at least 1, a blocking command in a script times
+  // out immediately, as in a transaction. At level 0, calling such a command is an error.
   const bool times_out =
       (command->flags & kBlocking) != 0 && job.call.session.level >= kLevel1.number();
   if (!times_out && (command->flags & kNoScript) != 0) {

@@ -75,7 +75,7 @@ bool unwrap(lua_State* lua) {
   if (!lua_istable(lua, 1) || luaL_getmetafield(lua, 1, "__newindex") == 0) {
     return false;
   }
-  // No script can obtain refuse_change(), so only a proxy has it in its metatable.
+  // A proxy's __newindex is refuse_change(). Scripts cannot obtain that function to fake a proxy.
   const bool is_proxy = lua_tocfunction(lua, -1) == refuse_change;
   lua_pop(lua, 1);
   if (is_proxy) {
@@ -337,7 +337,8 @@ void add_libraries(lua_State* lua) {
 
 }  // namespace
 
-// Lua's libraries register themselves in the original globals table, which is replaced at the end.
+// Builds the sandbox's globals. Lua's libraries register themselves in Lua's original globals
+// table. Scripts never see that table, because the last step replaces it by a read-only proxy.
 int open_globals(lua_State* lua) {
   for (const bool is_loading : {true, false}) {
     lua_newtable(lua);

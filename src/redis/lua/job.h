@@ -27,14 +27,16 @@ struct Job {
   Call& call;
   const Interpreter::Invocation& invocation;
 
-  // Settings that a script may change for its own run: with redis.setresp(), math.randomseed(), and
-  // the configuration functions of cjson (indexed by JsonSetting).
+  // Settings that a script may change for its own run. redis.setresp() sets `protocol`, and
+  // math.randomseed() sets `random`. cjson's configuration functions set `json`, which is indexed
+  // by JsonSetting.
   int protocol = 2;
   uint64_t random = 0;
   std::array<int, 9> json = {0, 2, 10, 1000, 1000, 14, 1, 0, 1};
 
-  // These are used while a library's top-level code runs (FUNCTION LOAD). The two counters enforce
-  // the limits on its running time and on the size of its descriptions.
+  // The next fields are used during FUNCTION LOAD, and two of them enforce its limits.
+  // `yield_points` measures the running time, by counting the points at which the Lua code could
+  // yield. `described_bytes` is the total size of the registered functions' descriptions.
   bool is_loading = false;
   uint64_t yield_points = 0;
   std::vector<Interpreter::Function> functions = {};
@@ -50,7 +52,8 @@ struct Job {
 int open_globals(lua_State* lua);
 // Pops the top value and stores it in a global that is read-only for scripts.
 void set_global(lua_State* lua, const char* name);
-// Selects the globals that Lua code sees: a restricted set during FUNCTION LOAD, or else all.
+// Selects the global variables that Lua code sees. During FUNCTION LOAD (`is_loading`), it sees
+// only a restricted set. At any other time, it sees all globals.
 void choose_globals(lua_State* lua, bool is_loading);
 
 // Each of these adds the functions of one library to the table on top of the Lua stack.

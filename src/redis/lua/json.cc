@@ -196,8 +196,8 @@ class JsonReader {
     at_ += bytes;
   }
 
-  // Reads a token, and pushes it if it is a value. Not inlined, to keep its buffer out of the
-  // recursive stack frames.
+  // Reads the next token. If the token is a value, pushes it onto the Lua stack. Inlining would add
+  // this function's buffer to every stack frame of the recursive parser.
   [[gnu::noinline]] void advance() {
     static constexpr const char* kNames[] = {"T_OBJ_BEGIN", "T_OBJ_END", "T_ARR_BEGIN", "T_ARR_END",
                                              "T_COLON",     "T_COMMA",   "T_END"};

@@ -20,7 +20,7 @@ void raise_with(lua_State* lua, const char* before) {
   lua_error(lua);
 }
 
-// The error handler for pcall. It records where the error was raised, and converts it to a string.
+// The error handler for pcall. Records the error's source location, and returns the error's text.
 int describe_error(lua_State* lua) {
   lua_Debug frame;
   for (int level = 1; level <= 2 && lua_getstack(lua, level, &frame) != 0; ++level) {
@@ -59,7 +59,8 @@ int push_script(lua_State* lua) {
   return 1;
 }
 
-// Runs a library and pushes its table of callbacks, which is cached in the registry under its hash.
+// Runs a function library and pushes the table of callbacks that it has registered. The table is
+// cached in the Lua registry under the hash of the library's source.
 int load_library(lua_State* lua) {
   Sandbox& sandbox = Sandbox::of(lua);
   Job& job = sandbox.job();

@@ -18,20 +18,20 @@ constexpr char kHeapIsFull[] =
     "OOM the script needs more than 64 MiB of memory; it has changed nothing";
 constexpr int kHookMask = LUA_MASKCOUNT | LUA_MASKCALL;
 constexpr size_t kInstructionsPerHookMax = 1000;
-// Lua's debug hook runs every so many instructions, and lets the script yield. After a large
-// allocation, single instructions can be slow, so our allocator shortens that interval. But it can
-// only do so for the main Lua thread. A coroutine therefore always uses the shortest interval.
+// Lua's debug hook runs every N instructions, and lets the script yield. An instruction on a large
+// string or table can be slow, so our allocator lowers N after a large allocation. The allocator
+// cannot change N for a coroutine, so coroutines always run the hook after every instruction.
 constexpr int kInstructionsPerCoroutineHook = 1;
 // A script's work is counted in ticks of about 10 ns. A single Lua instruction may read a whole
-// string or table, for example to compare two strings. So each instruction costs extra ticks: the
-// size of the largest allocation so far, divided by this number.
+// string or table, for example to compare two strings. The largest allocation so far bounds that
+// work, so each instruction counts as 1 + largest allocation / kBytesPerInstructionTick ticks.
 constexpr size_t kBytesPerInstructionTick = 2048;
-// A Lua state is discarded after the script if it has made a single allocation above this size.
-// Reusing it would slow down later scripts, because the hook that counts instructions runs more
-// often after a large allocation.
+// After a large allocation, the hook that counts instructions runs more often, which would slow
+// down later scripts too. So if an allocation exceeds this size, the Lua state is discarded when
+// the script ends.
 constexpr size_t kKeptBlockBytesMax = 1024 * 1024;
-// FUNCTION LOAD is aborted once the library's code has passed this many points at which it could
-// yield. That takes several tenths of a second.
+// The timeout of FUNCTION LOAD, several tenths of a second. It is measured by counting yield
+// points, which are the periodic checks of whether a script should yield.
 constexpr uint64_t kLoadingYieldPointsMax = 10'000;
 
 constexpr char kKeysCollide[] =
@@ -43,8 +43,8 @@ constexpr size_t kNextNodeOffset = 32;
 // Only tables with at least this many nodes are checked for hash collisions. A smaller table is
 // rehashed quickly, even if all its keys collide.
 constexpr size_t kLargeHashNodes = 4096;
-// A script is aborted if rehashing its tables could take more steps along collision chains than
-// this. A step takes a few nanoseconds.
+// The limit on the cost of rehashing a script's tables, in steps along collision chains. A script
+// that could exceed the limit is aborted. A step takes a few nanoseconds.
 constexpr size_t kRehashStepsMax = 10'000'000;
 
 bool is_large_hash_part(size_t bytes) {
@@ -89,7 +89,7 @@ class EnteredSandbox {
 // of calls. This wrapper counts that work, so that the script can yield.
 extern "C" [[gnu::used]] int __wrap_strcoll(const char* left, const char* right) {
   const int order = std::strcmp(left, right);
-  // A program that embeds a node may also use this Lua for scripts of its own.
+  // There may be no sandbox: a program that embeds a node can call the Lua library directly.
   if (order == 0 && EnteredSandbox::exists()) {
     EnteredSandbox::of(__builtin_frame_address(0)).work(2);
   }
@@ -155,12 +155,12 @@ void Sandbox::maybe_yield() {
 }
 
 // Aborts a script that has filled a table with colliding keys. Rehashing such a table takes
-// quadratic time, and Lua does not call our hook meanwhile, so it would block the event loop.
+// quadratic time, and Lua does not call our hook meanwhile, so the event loop would stall.
 //
 // Every rehash begins by allocating a new node array, and our allocator then calls this function.
-// It does not know which table is growing, so it walks the collision chains in all allocations that
-// have the size of a large node array. If such an allocation is really something else, it has no
-// pointers into itself, and so appears to have no chains.
+// We cannot tell which table is growing, so we walk the collision chains in all allocations that
+// have the size of a large node array. Other data of the same size does no harm: it has no pointers
+// into itself, and so appears to have no chains.
 void Sandbox::check_hash_collisions() {
   for (const std::string_view nodes : hash_parts_) {
     const auto begin = reinterpret_cast<uintptr_t>(nodes.data());

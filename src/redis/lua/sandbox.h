@@ -39,8 +39,9 @@ class Sandbox {
   // Calls `body` with an empty Lua stack, and first creates the Lua state if there is none. If
   // `body` raises a Lua error, the Redis command fails with the text of that error.
   void enter(Job& job, lua_CFunction body);
-  // Jumps out of enter(), bypassing any pcall, and frees the state. The command ends with
-  // `outcome`; if that is kDone, it fails with `error`.
+  // Aborts the script: jumps back to enter(), bypassing any pcall, and frees the Lua state.
+  // `outcome` becomes the outcome of the Redis command. To make the command reply with an error,
+  // pass kDone and the message as `error`.
   [[noreturn]] void abandon(Outcome outcome, const char* error = nullptr);
   // Records that the script has done `ticks` of work, each about 10 ns. After enough work, it lets
   // the event loop run, and calls abandon() if the script must stop.
@@ -51,10 +52,11 @@ class Sandbox {
     }
   }
   void work_for(size_t bytes) { work(4 + bytes / 16); }
-  // Like luaL_loadbuffer(), but never loads bytecode. Returns false if it has pushed an error.
+  // Like luaL_loadbuffer(), but never loads bytecode. On failure, returns false and leaves the
+  // error message on the Lua stack.
   [[nodiscard]] bool compile(lua_State* lua, std::string_view code, const char* name);
-  // Call this before a script creates a coroutine. The coroutine inherits the debug hook that
-  // counts instructions, and this sets the hook to an interval that is safe for it.
+  // Must be called before a script creates a coroutine, so that the coroutine's work is counted.
+  // Makes the debug hook of `lua` run at every instruction; the coroutine inherits that setting.
   static void prepare_coroutine(lua_State* lua);
 
   [[nodiscard]] Job& job() const { return *job_; }
@@ -93,9 +95,9 @@ class Sandbox {
   const char* error_ = nullptr;
 };
 
-// Text: builds a string on the Lua heap. It pushes one value onto the Lua stack to hold its buffer,
-// and needs room for one more. Unlike with luaL_Buffer, the caller may push other values while the
-// string is being built.
+// Text: builds a string on the Lua heap. Its buffer occupies one slot of the Lua stack, and growing
+// the buffer briefly needs a second slot. Unlike with luaL_Buffer, the caller may push other values
+// while the string is being built.
 class Text {
  public:
   explicit Text(lua_State* lua) : lua_(lua), sandbox_(Sandbox::of(lua)) {

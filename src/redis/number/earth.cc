@@ -48,14 +48,15 @@ struct Extent {
   Score center;
   double half;
 
-  // True if the extent lies within three strips of the grid: the one that contains its center, and
-  // the two next to it.
+  // True if this extent fits into three adjacent strips (rows or columns of the geohash grid): the
+  // strip that contains `center`, and one on each side.
   [[nodiscard]] bool fits(Axis axis) const {
     const uint32_t strip = axis.strip_of(center);
     return !(axis.end_of(axis.beside(strip, 1)) < center.value() + half ||
              axis.begin_of(axis.beside(strip, -1)) > center.value() - half);
   }
-  // True if the neighbouring strip in direction `way` is not needed to cover the extent.
+  // True if a search can skip the strip (grid row or column) next to the center's strip, because
+  // this extent does not reach it. `way` selects the lower (-1) or the upper (1) neighbour.
   [[nodiscard]] bool spares(Axis axis, int way) const {
     const uint32_t strip = axis.strip_of(center);
     return axis.level > 1 && ((way < 0 && axis.begin_of(strip) < center.value() - half) ||
@@ -99,8 +100,8 @@ double meters_between(Place from, Place to) {
   return 2 * kRadiusMeters * std::asin(std::sqrt(std::min(haversine, 1.0)));
 }
 
-// Returns the grid level whose cells are about as large as this radius. Cells narrow towards the
-// poles.
+// Returns the geohash grid level whose cells are about as large as the radius `meters`. Near the
+// poles it returns a coarser level, because cells are narrower there.
 int level_for(double meters, Score latitude) {
   const double degrees = std::abs(latitude.value());
   int level = degrees > 80 ? -3 : degrees > 66 ? -2 : -1;

@@ -21,7 +21,7 @@ struct Place {
   Score longitude;  // in degrees
   Score latitude;
 
-  // Returns the center of the cell that a score represents. Accepts any score.
+  // Decodes a score as a geohash, and returns the center of its grid cell. Accepts any score.
   [[nodiscard]] static Place of(Score score);
   // True if the coordinates are in the range that Redis accepts, which excludes the poles.
   [[nodiscard]] bool is_on_the_map() const;

@@ -16,7 +16,7 @@ constexpr uint64_t kSignBit = uint64_t{1} << 63;
 }  // namespace
 
 std::optional<Score> Score::parse(std::string_view text, Syntax syntax) {
-  // Parse in the "C" locale: a program that embeds this library may use one with a decimal comma.
+  // Parse in the "C" locale, because the locale of an embedding program may use a decimal comma.
   static const locale_t kPlain = newlocale(LC_ALL_MASK, "C", nullptr);
   const std::string copy(text);
   char* end = nullptr;

@@ -35,8 +35,8 @@ class Score {
   [[nodiscard]] static Score from_bytes(std::string_view bytes);
 
   Score() = default;  // zero
-  // Only the code in this folder may use these two, so that all floating-point arithmetic stays
-  // here.
+  // Only code in this folder may use the following constructor and value(), so that no
+  // floating-point arithmetic on scores happens elsewhere.
   explicit Score(double value) : value_(value) {}
   [[nodiscard]] double value() const { return value_; }
 

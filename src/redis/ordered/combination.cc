@@ -24,7 +24,7 @@ Score or_zero(Score score) { return score.is_number() ? score : Score(); }
 
 class Combination {
  public:
-  // The callback returns false to stop the search.
+  // Receives each member of the result with its score. Returns false to skip the remaining members.
   using Emit = std::function<bool(Scored)>;
   enum Kind : uint8_t { kUnion, kIntersection, kDifference, kCardinality };
 

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// Implements XREAD, XREADGROUP, XACK, XPENDING, XCLAIM and XAUTOCLAIM. A command that finds no
-// entry changes at most its consumer's seen-time, so that idle consumers rarely write to the log.
+// Implements XREAD, XREADGROUP, XACK, XPENDING, XCLAIM and XAUTOCLAIM. Idle consumers rarely write
+// to the Raft log: a command that finds no entry changes only its consumer's seen-time, and skips
+// even that if the seen-time is recent.
 #include <algorithm>
 #include <string>
 #include <vector>
@@ -129,7 +130,8 @@ void Reading::run() {
     return;
   }
   if (timeout_millis_.has_value()) {
-    // Replace "$" by the current last id, so that retries do not skip entries added meanwhile.
+    // A blocked command runs again when it is woken. Replace "$" by the current last id, so that
+    // the next run does not skip the entries that were added during the wait.
     Blocked blocked{*timeout_millis_};
     if (!has_group_) {
       blocked.again.assign(call_.arguments.begin(), call_.arguments.end() - std::ssize(keys_));

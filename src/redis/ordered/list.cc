@@ -21,8 +21,8 @@ constexpr uint64_t kBlockCountMax = 128;
 constexpr List::Position kFirstPosition = List::Position{1} << 95;
 constexpr List::Position kGap = List::Position{1} << 32;
 
-// The size of an element in a block, including its length prefix; an integer may need less. The
-// result is only valid for elements that are small enough to share a block.
+// Returns an upper bound on the encoded size of an element, including its length prefix. The bound
+// only holds for elements that are small enough to share a block with others.
 size_t size_in_block(std::string_view element) {
   return element.size() + (element.size() < 0x40 ? 1 : 2);
 }
@@ -67,20 +67,22 @@ class List::Blocks {
       next();
     }
   }
-  // These two start at the given row, or at the last block. They move towards the end of the list.
+  // The first constructor starts at `row`, and the second at the list's last block. Both cursors
+  // move towards the tail of the list.
   Blocks(List& list, Rows::Cursor row) : list_(list), row_(std::move(row)) {}
   explicit Blocks(List& list) : list_(list), end_(End::kLast) {}
 
   [[nodiscard]] bool valid() const { return end_.has_value() || row_.has_value(); }
-  // While the cursor is valid, it is either at one of the two end blocks (end() is set) or at a row
-  // (row() is set).
+  // For a valid cursor, exactly one of these is set: end() at the list's first or last block, and
+  // row() at any block between them.
   [[nodiscard]] const std::optional<End>& end() const { return end_; }
   [[nodiscard]] const std::optional<Rows::Cursor>& row() const { return row_; }
 
   [[nodiscard]] uint64_t count() const {
     return end_.has_value() ? list_.block_at(*end_).count : count_of(*row_);
   }
-  // The views are valid until the next change, or until another block is decoded.
+  // Returns views of the current block's elements. They are valid until the list changes or another
+  // block is decoded.
   [[nodiscard]] Elements elements() const {
     ASSERT(valid(), "the list's length must equal the number of elements in its blocks");
     list_.call().maybe_yield(1 + count() / 2);
@@ -203,9 +205,10 @@ void List::write_row(Position position, const Elements& elements) {
   }
 }
 
-// A pop never shrinks a block that is stored as a table record (a row). It erases the whole row,
-// and moves the remaining elements into the end block in the key's own value. The position of a row
-// can then still be computed from a list index, so that LINDEX needs only one seek (see list.h).
+// Pops up to `max` elements. If the pop reaches an inner block, which has its own table record (a
+// row), it erases the row and makes the leftover elements the list's first or last block. Shrinking
+// the row in place would break the regular spacing of rows, which lets LINDEX find an element with
+// one seek (see list.h).
 void List::pop(End end, uint64_t max, const Visit& visit) {
   while (max > 0 && count > 0) {
     const Blocks block(*this, end);
@@ -365,8 +368,8 @@ void List::replace(const Blocks& block, const Elements& elements) {
   is_regular_ = is_regular_ && fits && copies.size() == block.count();
   Position position = position_of(*block.row());
   rows_.erase(block.row()->name());
-  // When splitting, fill a block to at most two thirds of the total, so that the new blocks have
-  // room and the next insertion does not split them again.
+  // In a split, each new block gets at most two thirds of the elements' bytes. That leaves room, so
+  // that the next insertion does not cause another split.
   const size_t part_bytes_max = fits ? SIZE_MAX : std::min(bytes * 2 / 3, kBlockBytesMax);
   Elements part;
   size_t part_bytes = 0;
@@ -384,9 +387,9 @@ void List::replace(const Blocks& block, const Elements& elements) {
   }
 }
 
-// Returns an unused position between `position` and the next row. If there is none, it makes room
-// by spreading the next n rows out evenly. It chooses the smallest n for which the new gaps are
-// larger than n. That keeps the amortized cost low (Dietz and Sleator, "Two algorithms for
+// Returns an unused sort position between `position` and the next row. If no position is free
+// there, the next n rows are moved apart evenly, where n is the smallest count that yields gaps
+// larger than n. This choice keeps the amortized cost low (Dietz and Sleator, "Two algorithms for
 // maintaining order in a list").
 List::Position List::free_position_after(Position position) {
   std::vector<std::pair<std::string, std::string>> moved;

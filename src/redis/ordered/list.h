@@ -44,10 +44,10 @@ class List final : public Collection {
   void pop(End end, uint64_t max, const Visit& visit);
   // REQUIRES: index < count.
   void set(uint64_t index, std::string_view element);
-  // Inserts the element so that it ends up at `index`. REQUIRES: index <= count.
+  // Inserts the element at position `index`. REQUIRES: index <= count.
   void insert(uint64_t index, std::string_view element);
-  // Removes up to `max` occurrences of `element`, searching from the end `from`. Returns the number
-  // of removed elements.
+  // Removes up to `max` occurrences of `element`. `from` says at which end of the list the search
+  // starts. Returns the number of removed elements.
   uint64_t erase(End from, uint64_t max, std::string_view element);
 
   // REQUIRES: the span is within the list.

@@ -74,14 +74,15 @@ struct Pop {
   // `first` and `last` are the words for the two ends, such as "left" and "right".
   [[nodiscard]] static Pop multiple(const Call& call, std::string_view first,
                                     std::string_view last);
-  // Returns the first key that exists. If none does, writes a null reply and blocks if requested.
+  // Returns the first key that exists. If no key exists, writes a null reply. A blocking command
+  // then also blocks the client, which receives that reply if the wait times out.
   [[nodiscard]] std::optional<std::string_view> choose_key(Call& call) const;
 };
 [[nodiscard]] End end_at(const Call& call, size_t at, std::string_view first,
                          std::string_view last);
 
-// Finds the keys of a command (see Keys::find) whose argument kAt is "numkeys", followed by the
-// keys.
+// Finds the keys of a command such as LMPOP (see Keys::find). The argument at index kAt is the
+// number of keys, and the keys follow it.
 template <size_t kAt, uint8_t kRights>
 void counted_keys(Arguments arguments, KeyUses& uses) {
   add_counted_keys(arguments, kAt, kRights, uses);

@@ -51,8 +51,8 @@ struct Addition {
 
   // Returns false if the word is not an option.
   bool parse_option(std::string_view word);
-  // Adds or updates these members in the sorted set that the first argument names, and writes the
-  // reply of ZADD.
+  // Adds or updates the members `added`, and writes the reply of ZADD. The key of the sorted set is
+  // the first argument of the Redis command `call`.
   void run(Call& call, std::span<const Scored> added) const;
 };
 

@@ -83,8 +83,9 @@ void zmscore(Call& call) {
   zscore(call);
 }
 
-// Returns the format level that a ZRANK or ZREVRANK needs. WITHSCORE was added at level 1. Any
-// other extra argument needs that level too, because an older release replies with an arity error.
+// Returns the format level that the cluster must have activated to run this ZRANK or ZREVRANK.
+// WITHSCORE was added at level 1. An invalid extra argument needs level 1 too, because old and new
+// releases would reply with different errors.
 uint8_t level_of_zrank(Arguments arguments) { return arguments.size() > 3 ? kLevel1.number() : 0; }
 
 template <End kFrom>
@@ -126,8 +127,8 @@ class Bound {
 
  private:
   int64_t index_ = 0;
-  // The smallest encoded score or member name that lies above the bound. It is nullopt for the
-  // bound "+", which has nothing above it.
+  // The encoded score or member name at which this bound splits the set: members that compare less
+  // are in the lower part. It is nullopt for the bound "+", where all members are in that part.
   std::optional<std::string> cut_;
 };
 
@@ -202,7 +203,8 @@ class Range {
   Bound high_;
 };
 
-// The options of ZRANGE. Older commands such as ZREVRANGEBYSCORE preset `by` and `from`.
+// The options of ZRANGE. For older commands such as ZREVRANGEBYSCORE, the command's name determines
+// `by` and `from`.
 struct RangeOptions {
   std::optional<By> by = {};
   std::optional<End> from = {};

@@ -450,8 +450,8 @@ bool Group::acknowledge(EntryId id) const {
 void Group::advance(EntryId id, bool is_first) {
   // Incrementing the group's entries-read counter is only correct if this step skips no deleted
   // entry; otherwise the counter must be recomputed. Redis 7.0 overlooks deletions between
-  // `last_id` and `id`. Format level 0 keeps that behaviour, to agree with replicas on an older
-  // release.
+  // `last_id` and `id`. This code does the same while the cluster uses the oldest data format
+  // (level 0), to agree with replicas on an older release.
   const auto may_skip_entries = [&] {
     return is_redis_7_4(stream_.call()) ? (is_first && last_id < stream_.id_at(End::kFirst)) ||
                                               stream_.has_holes_from(last_id)

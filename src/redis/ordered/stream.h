@@ -56,7 +56,7 @@ struct EntryId {
 inline constexpr EntryId kLeastId = {};
 inline constexpr EntryId kGreatestId = {UINT64_MAX, UINT64_MAX};
 
-// These fail the command if the text is not a valid id.
+// Parses an id like EntryId::parse(), but fails the command if the text is not a valid id.
 [[nodiscard]] EntryId id_of(std::string_view text, uint64_t sequence = 0);
 // Like id_of(), but also accepts "-" and "+" for the smallest and the largest id.
 [[nodiscard]] EntryId id_or_bound_of(std::string_view text, uint64_t sequence = 0);
@@ -73,7 +73,7 @@ struct Entry {
 
 class Stream : public Collection {
  public:
-  // An entry count that cannot be determined, because entries were deleted.
+  // The value of an entry count when deletions have made the real count impossible to determine.
   static constexpr uint64_t kUnknown = UINT64_MAX;
 
   Stream(Call& call, std::string_view key);
@@ -83,16 +83,17 @@ class Stream : public Collection {
   void add(EntryId id, Arguments words);
   // Returns false if there is no such entry.
   bool erase(EntryId id);
-  // Removes up to `max` of the oldest entries. If `kept` is set, it only removes entries with a
-  // smaller id. Returns the number of removed entries.
+  // Removes up to `max` of the oldest entries, and returns how many were removed. If `kept` is set,
+  // only entries with an id below `kept` are removed.
   uint64_t trim(uint64_t max, std::optional<EntryId> kept);
-  // Use this instead of save(). It does nothing if no field or row has changed.
+  // Saves the stream if it has changed. Call this instead of the inherited save(), which does not
+  // encode the stream's own members, such as `last_id`.
   void save_changes();
 
   // Returns the id of the first or last entry, or kLeastId if the stream is empty.
   [[nodiscard]] EntryId id_at(End end) const;
-  // True if XDEL has left a gap at or after `id`, which means that it has deleted an entry there
-  // while an older entry still exists. Such a gap makes a consumer group's entries-read counter
+  // True if the stream has a gap at or after `id`. A gap is an entry that was deleted with XDEL and
+  // is newer than the stream's first entry. A gap makes a consumer group's entries-read counter
   // unreliable.
   [[nodiscard]] bool has_holes_from(EntryId id) const;
   // Returns how many entries with an id up to `id` were ever added, including removed ones, or
@@ -109,7 +110,8 @@ class Stream : public Collection {
   // Writes the entry with this id to the reply. Returns false, and writes nothing, if it is
   // missing.
   bool write_entry(EntryId id) const;
-  // Writes the list of the entries in a range. REQUIRES: `max` is not 0, or the range is empty.
+  // Writes up to `max` entries with ids from `first` to `last` to the reply, as an array.
+  // REQUIRES: `max` > 0 if the range has any entries.
   void write_entries(EntryId first, EntryId last, uint64_t max, End from = End::kFirst) const;
 
   const Rows groups = rows("g");
@@ -120,8 +122,8 @@ class Stream : public Collection {
  private:
   friend class Group;
   [[nodiscard]] std::vector<Entry> decode(std::string_view block) const;
-  // Re-encodes a block with these entries. The block is the one stored at `row`, or the newest
-  // block (last_block_) if the cursor is not valid.
+  // Replaces the contents of the block at the cursor `row` with `entries`. An invalid cursor stands
+  // for the newest block (last_block_), which has no row of its own.
   void replace(const Rows::Cursor& row, std::span<const Entry> entries);
 
   const Rows blocks_ = rows("e");
@@ -146,8 +148,8 @@ struct ConsumerTimes {
   int64_t active_millis = kNever;  // the last time that an entry was assigned to it
 };
 
-// A consumer group. Its data is stored in rows of the stream, so call Stream::save_changes() after
-// changing it.
+// A consumer group. Its data is stored as part of the stream, so call Stream::save_changes() after
+// changing a group.
 class Group {
  public:
   Group(Stream& stream, std::string_view name);
@@ -158,9 +160,9 @@ class Group {
   // Sets the consumer's seen-time to now, and with `is_active` also its active-time (see XINFO).
   // Creates the consumer if it is new.
   void see(std::string_view consumer, bool is_active) const;
-  // Updates the consumer's seen-time after a read or claim that found no entry. It does so at most
-  // once a second, so that polling rarely writes to the log, and not at all while the cluster
-  // behaves like Redis 7.0 (format level 0).
+  // Updates the consumer's seen-time after a read or claim that found no entry. The time is updated
+  // at most once a second, so that polling rarely writes to the Raft log. At format level 0, where
+  // the cluster behaves like Redis 7.0, the time is not updated.
   void note_empty_poll(std::string_view consumer) const;
   // Removes a consumer and its pending entries, and returns the number of those entries.
   uint64_t remove(std::string_view consumer) const;

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// The stream commands other than those in deliveries.cc: XADD, XTRIM, XRANGE, XGROUP, XINFO and so
-// on.
+// Implements Redis stream commands such as XADD, XTRIM, XRANGE, XGROUP and XINFO. The commands for
+// consumers, such as XREAD and XACK, are in deliveries.cc.
 #include <algorithm>
 #include <string>
 
@@ -22,7 +22,8 @@ void finish_stream(Call& call, Stream& stream, std::string_view event) {
 // entries one command removes.
 class Trim {
  public:
-  // Parses the option at `at` and advances past it. Returns false if there is none.
+  // Parses MAXLEN, MINID or LIMIT at argument `at`, and advances `at` past the option's value.
+  // Returns false if no such option begins there.
   bool read(const Call& call, size_t& at);
   void check(bool is_required) const;
   // Returns the number of removed entries.

@@ -23,7 +23,8 @@ void put_bit(std::string& value, uint64_t offset, bool bit) {
   }
 }
 
-// Parses a bit offset. BITFIELD passes the `width` of its field, and then "#3" means 3 * width.
+// Parses a bit offset. BITFIELD also accepts "#N", which means N * `width`, where `width` is the
+// size of the field in bits. Other commands pass no `width`.
 uint64_t bit_offset(std::string_view text, int64_t width = 0) {
   const bool is_counted = width > 0 && text.starts_with('#');
   const int64_t factor = is_counted ? width : 1;
@@ -85,8 +86,9 @@ Word word_at(Call& call, std::string_view value, Span span) {
   return word;
 }
 
-// From format level 1 on, BITCOUNT and BITPOS validate their range before they look up the key, as
-// in Redis 7.4. So an invalid range is an error even if the key is missing.
+// If the cluster's format version (`level`) is at least 1, BITCOUNT and BITPOS validate their range
+// before they look up the key, as in Redis 7.4. So an invalid range is an error even if the key is
+// missing.
 void bitcount(Call& call) {
   if (call.session.level >= kLevel1.number() && call.size() > 2) {
     Call::require(call.size() == 4 || call.size() == 5, kSyntaxError);

@@ -131,9 +131,9 @@ void Hash::for_each_stored(const WriteMember& visit) {
 }
 
 // Fills gaps_ with the positions of the fields that have expired but are still stored, so that
-// visit_at() can skip them. In a large hash, it finds them through the rows that are sorted by
-// expiry time. A full scan would be too slow, because this runs often: if fields expire steadily, a
-// few of them are nearly always waiting to be removed.
+// visit_at() can skip them. A hash whose fields expire steadily nearly always has a few such
+// fields, so this function runs often. For a large hash it therefore uses the index by expiry time,
+// and avoids a full scan.
 void Hash::find_gaps() {
   call().allocate((count - size()) * sizeof(uint64_t));
   if (is_small_) {
@@ -185,16 +185,16 @@ uint64_t Hash::size() {
   return count - rows(kExpiryOrderTag).rank(time_bytes(call().now() + Duration::millis(1)));
 }
 
-// The lookup must be skipped if no field has a TTL, and not only for speed. It is charged to the
-// command's budget, and replicas on an older release without field TTLs would not charge it. All
-// replicas must agree on whether a command exceeds its budget.
+// If no field has a TTL, the table lookup must be skipped to keep replicas consistent. A lookup
+// counts against the command's work budget, and an older release without field TTLs does no lookup
+// here. Replicas on different releases could then disagree on whether the budget is exceeded.
 Stamp Hash::expiry_of(std::string_view name) {
   const Value time = fields_expire == Stamp::never() ? Value() : rows(kFieldTtlTag).find(name);
   return time.has_value() ? time_in(*time) : Stamp::never();
 }
 
-// fields_expire tracks the earliest expiry time of any field. After this function, it is only a
-// lower bound, until save() computes the exact value.
+// Sets the expiry time of a field. This may leave fields_expire, the earliest expiry time of all
+// fields, too early. save() computes its exact value.
 void Hash::set_expiry(std::string_view name, Stamp expiry) {
   const Stamp old = expiry_of(name);
   if (old == expiry) {

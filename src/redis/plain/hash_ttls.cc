@@ -49,7 +49,8 @@ uint64_t field_count_at(const Call& call, size_t at, std::string_view error) {
   return static_cast<uint64_t>(count);
 }
 
-// Parses the arguments of a command without options.
+// Parses "FIELDS count field ..." for a command that takes nothing else after the key, and returns
+// the fields.
 Arguments only_fields(const Call& call) {
   Call::require(call.is(2, "fields"),
                 "ERR Mandatory argument FIELDS is missing or not at the right position");
@@ -192,8 +193,8 @@ void hpersist(Call& call) {
   change.save();
 }
 
-// Implements HTTL, HPTTL, HEXPIRETIME and HPEXPIRETIME. Unlike the TTL command, they round up to
-// whole seconds.
+// Implements HTTL, HPTTL, HEXPIRETIME and HPEXPIRETIME. Results in seconds are rounded up, unlike
+// the result of the TTL command.
 template <Time kForm>
 void httl(Call& call) {
   Hash hash(call, call[1]);

@@ -4,7 +4,9 @@
 //
 //   value  = "HYLL", 0 dense or 1 sparse, 3 zeros, cached count u64, registers
 //   dense  = 6 bits for each register, lowest bits first
-//   sparse = runs: 00nnnnnn or 01nnnnnn nnnnnnnn for n + 1 zeros, 1vvvvvnn for n + 1 times v + 1
+//   sparse = a sequence of runs, each with one of these bit patterns:
+//            00nnnnnn or 01nnnnnn nnnnnnnn   n + 1 registers that are zero
+//            1vvvvvnn                        n + 1 registers with the value v + 1
 //
 // In Redis, PFCOUNT updates the cached count. Our PFCOUNT is read-only, so the cached count is
 // never used, and is always marked as stale.
@@ -172,7 +174,8 @@ class Sketch {
     Call::require(at == kRegisters, kCorrupted);
   }
 
-  // Returns false if the registers need the dense form.
+  // Appends the registers to `value` in the sparse encoding. Returns false if they do not fit that
+  // encoding, so that the dense encoding must be used.
   bool append_sparse(std::string& value) const {
     Writer writer(value);
     for (auto at = ranks_.begin(); at != ranks_.end();) {

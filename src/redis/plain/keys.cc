@@ -174,8 +174,9 @@ void object_idletime(Call& call) {
   call.reply.null();
 }
 
-// Implements OBJECT FREQ. The LFU counter differs between replicas, so it is only returned if a
-// single replica runs the command: in a read, or in speculative execution on the leader.
+// Implements OBJECT FREQ. Each replica has its own LFU counters, so a counter can be returned only
+// if a single node executes the command: in a read, or in speculative execution on the leader.
+// Inside a write that every replica executes, the command fails, because the results would differ.
 void object_freq(Call& call) {
   const View& view = call.session.view;
   const bool is_lfu = setting_of(view, kPolicySetting).ends_with("lfu");
@@ -267,8 +268,8 @@ void tell_keys(Call& call, const ScanOptions& options) {
 
 void match_keys(Call& call) { tell_keys(call, {Pattern(call, call[1])}); }
 
-// SCAN inside a script or transaction returns all keys in one page. The connection layer implements
-// cursors for a plain SCAN.
+// Implements SCAN inside a script or transaction, where it returns all keys in one page. Any other
+// SCAN is handled by the connection layer, which supports cursors.
 void scan_keys(Call& call) {
   (void)scan_cursor(call, 1);
   const ScanOptions options = scan_options(call, 2, true);

@@ -39,8 +39,8 @@ Stamp expiry_of(const Call& call, const Ttl& ttl, Stamp current) {
 
 bool is_internal(const Call& call) { return (call.command.flags & kInternal) != 0; }
 
-// Writes a key for the reply of an internal _KV.* command. Unlike the public reply, it has all
-// fields of the key, and the expiry time is in microseconds.
+// Adds a key's data to the reply of an internal _KV.* command. Unlike the reply of a public KV.*
+// command, this reply has all fields of the key, and the expiry time is in microseconds.
 void write_whole_key(const Key& key, bool with_value, Reply& reply) {
   if (!key.found) {
     return reply.null();
@@ -80,7 +80,7 @@ Key find_for_write(Call& call, const KvOptions& options, std::string& copy) {
 }
 
 // Sends the keyspace notifications for a write, and returns the revision of that write. The store's
-// current revision may be higher, because each notification also takes a revision.
+// current revision may be higher, because each notification increments the revision.
 uint64_t notify_write(Call& call, std::string_view key, std::string_view event, const Ttl& ttl) {
   call.notify(Event::kString, event, key);
   if (ttl.kind == Ttl::Kind::kRelative || ttl.kind == Ttl::Kind::kAbsolute) {
@@ -171,7 +171,7 @@ void kv_append(Call& call) {
   write_part(call, old, old.value.size(), "append");
 }
 
-// _KV.SETRANGE key offset value. Unlike SETRANGE, it also writes if the value is empty.
+// _KV.SETRANGE key offset value. It writes the key even if `value` is empty; SETRANGE does not.
 void kv_setrange(Call& call) {
   const auto offset = static_cast<uint64_t>(integer_between(call, 2, 0, INT64_MAX));
   write_part(call, call.find_string(call[1]), offset, "setrange");
@@ -183,8 +183,8 @@ bool set_expiry(Call& call, std::string_view key, Stamp expires) {
   return expires == Stamp::never() ? persist_key(call, key) : expire_key(call, key, expires);
 }
 
-// _KV.TOUCH key ALWAYS|NX|XX|GT|LT [options]. The conditions are those of EXPIRE. Without an
-// option, the TTL is removed.
+// _KV.TOUCH key ALWAYS|NX|XX|GT|LT [options]. Sets the key's TTL, or removes the TTL if the options
+// specify none. NX, XX, GT and LT work as in EXPIRE.
 void kv_touch(Call& call) {
   const Ttl ttl = options_from(call, 3, KvOptions::kTtl).ttl;
   const Key key = call.find(call[1]);
@@ -249,7 +249,8 @@ void kv_mtouch(Call& call) {
 
 // ---- the command table --------------------------------------------------------------------------
 
-// GET and IFVALUE reveal something about the value, so they need the right to read it.
+// The options GET and IFVALUE reveal something about the old value, so a write that uses them also
+// needs read permission.
 template <size_t kOptionsAt>
 void keys_of_conditional_write(Arguments arguments, KeyUses& uses) {
   const bool reads = std::ranges::any_of(arguments.subspan(kOptionsAt), [](auto word) {

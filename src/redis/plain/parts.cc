@@ -62,7 +62,8 @@ int64_t add_integer(Value value, int64_t delta, std::string_view error) {
   return *sum;
 }
 
-// Redis accepts a wider range, so a valid number outside ours fails with TOOLARGE.
+// Parses a decimal number. Returns nothing for infinity. Fails the command with `error` if the text
+// is not a number, and with TOOLARGE if the number is valid in Redis but does not fit a Decimal.
 std::optional<state::Decimal> decimal_of(std::string_view text, std::string_view error) {
   if (state::Decimal number; state::Decimal::parse(text, number)) {
     return number;

@@ -55,7 +55,8 @@ using Value = std::optional<std::string_view>;
                                   std::string_view error = state::kNotWhole);
 [[nodiscard]] std::string add_decimal(Call& call, Value value, std::string_view delta,
                                       std::string_view error);
-// Returns nullopt for an infinity. Fails with `error` if the text is not a number.
+// Parses a decimal number. Returns nullopt for an infinity. Fails with `error` if the text is not a
+// number.
 [[nodiscard]] std::optional<state::Decimal> decimal_of(std::string_view text,
                                                        std::string_view error);
 
@@ -78,7 +79,7 @@ bool expire_key(Call& call, std::string_view key, Stamp expires);
 bool persist_key(Call& call, std::string_view key);
 void save_changed(Call& call, Collection& collection, Event event, std::string_view name);
 // Stores the result of a command such as SUNIONSTORE, and replies with its number of elements.
-// REQUIRES: `result` was opened with kReplace.
+// REQUIRES: `result` was opened with kReplace, so that saving it overwrites the destination key.
 void save_result(Call& call, Collection& result, Event event, std::string_view name);
 
 }  // namespace quorate::redis::plain

@@ -62,7 +62,8 @@ void open_sets(Call& call, Arguments keys, Sets& sets) {
   }
 }
 
-// A k-way merge of the rows of several sets, which all have the same order.
+// A k-way merge of several sets. Each member is stored as a "row", whose name is the member's hash
+// followed by the member. All sets are sorted by that name.
 class Merge {
  public:
   Merge(Call& call, Arguments keys) : call_(call) {
@@ -74,7 +75,7 @@ class Merge {
 
   [[nodiscard]] bool valid() const { return !heap_.empty(); }
   [[nodiscard]] std::string_view row() const { return heap_.front().at.name(); }
-  // Advances all sets until the smallest current row is not less than `wanted`.
+  // Skips, in every set, the members whose row names sort before `wanted`.
   void skip_to(std::string_view wanted) {
     while (valid() && row() < wanted) {
       std::ranges::pop_heap(heap_, is_later);

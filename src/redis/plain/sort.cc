@@ -166,8 +166,8 @@ class Sort {
         item.number = *number;
       }
     }
-    // Charge an estimate in advance. The real number of comparisons depends on the standard
-    // library, and the charge must be the same on all replicas.
+    // Charge the estimated cost of the sort to the command's work budget. Counting comparisons
+    // would depend on the standard library, but all replicas must charge the same amount.
     call_.maybe_yield(steps_per_pass * std::bit_width(items_.size()));
     std::ranges::stable_sort(items_, [this](const Item& a, const Item& b) {
       return descends_ ? is_less(b, a) : is_less(a, b);

@@ -87,7 +87,8 @@ void set(Call& call) {
   }
 }
 
-// GET and IFEQ reveal something about the value, so they need the right to read it.
+// With the option GET or IFEQ, SET reveals something about the old value, so it also needs the
+// right to read the key.
 void keys_of_set(Arguments arguments, KeyUses& uses) {
   const bool reads = has_option(arguments, 3, "get") || has_option(arguments, 3, "ifeq");
   uses.push_back({arguments[1], reads ? kReadWrite : rights::kWrite});
@@ -221,8 +222,9 @@ struct Match {
   size_t length;
 };
 
-// Returns the matches from last to first. To save memory, only one row of the length table is kept,
-// plus one bit per cell for backtracking.
+// Computes the longest common subsequence (LCS) of `a` and `b`, and returns its contiguous pieces
+// from last to first. To save memory, only one row of the dynamic programming table is kept, plus
+// one bit per cell for backtracking.
 std::vector<Match> common_pieces(Call& call, std::string_view a, std::string_view b) {
   constexpr uint64_t kCellsMax = 128 * 1024 * 1024;  // as in Redis
   Call::require((a.size() + 1) * (b.size() + 1) <= kCellsMax,

@@ -16,8 +16,8 @@ struct Part {
   int64_t number = 0;  // an integer's value, or the size of an aggregate whose elements follow
 };
 
-// Consumes the next part from the front of `bytes`. Returns false, and consumes nothing, if it is
-// incomplete or malformed.
+// Consumes the next part from the front of `bytes`. Returns false, and consumes nothing, if that
+// part is incomplete or malformed.
 [[nodiscard]] inline bool take_part(std::string_view& bytes, Part& part) {
   constexpr std::string_view kEnd = "\r\n";
   const size_t line = bytes.find(kEnd);

@@ -58,9 +58,9 @@ class Reply {
   void return_to(Mark mark);
   // Inserts an array header at `mark`, for the `size` elements that were written after it.
   void array_since(Mark mark, size_t size);
-  // The approximate size of the reply so far, in bytes. Each error counts as a fixed size. The size
-  // decides whether a command fails with TOOLARGE, so replicas on different releases must agree on
-  // it even if their error texts differ.
+  // The approximate size of the reply so far, in bytes. It decides whether a command fails with
+  // TOOLARGE, so all replicas must compute the same value. Error texts may differ between releases,
+  // so each error counts as a fixed number of bytes.
   [[nodiscard]] size_t weight() const { return weight_; }
   // True if the reply is over its limit, and so incomplete.
   [[nodiscard]] bool is_full() const { return weight_ > weight_max_; }

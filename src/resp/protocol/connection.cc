@@ -14,12 +14,12 @@ namespace {
 constexpr size_t kInputBytesIdle = 4 * 1024;
 constexpr size_t kInputBytesBusy = 16 * 1024;
 constexpr size_t kSlotsFirst = 16;
-// The limit on the total size of one client's commands in flight. Without it, the commands of other
-// clients would have to wait behind a long backlog in the log.
+// The limit on the total size of one client's commands in flight. It prevents one client from
+// filling the Raft log with a backlog that delays all other clients.
 constexpr size_t kAskedBytesMax = 2 * 1024 * 1024;
 
-// Redis's limits for clients that are not logged in. An AUTH or HELLO with a token or the longest
-// password is much smaller.
+// The request limits for clients that are not logged in, as in Redis. They leave ample room for an
+// AUTH or HELLO with a token or the longest password.
 constexpr size_t kRequestBytesOfStrangers = 16 * 1024;
 constexpr int64_t kArgumentsOfStrangers = 10;
 
@@ -112,8 +112,9 @@ void Connection::offer(Arguments arguments) {
 }
 
 // Sends an error and ends the connection. The rest of the input is dropped, but earlier commands
-// still get their replies. The socket is no longer read, so a disconnection would go unnoticed;
-// therefore waiting commands such as BLPOP are ended now.
+// still get their replies. Blocking commands such as BLPOP are ended now. They could otherwise wait
+// forever for a client that has left, because the server no longer reads the socket and would not
+// notice.
 void Connection::fail(const std::string& text) {
   const Ticket ticket = begin(nullptr);
   end_requests();
@@ -160,8 +161,9 @@ Ticket Connection::begin(CallStats* stats, size_t expected) {
   return next_++;
 }
 
-// For the oldest command in flight, do not count the finished replies of later commands. They are
-// queued behind this reply, so waiting for the client to read them would deadlock.
+// Returns true if the client has too much unread output. If `ticket` is the oldest command in
+// flight, the finished replies of later commands do not count. Those replies are sent only after
+// the reply for `ticket`, so making `ticket` wait until the client has read them would deadlock.
 bool Connection::is_congested(Ticket ticket) const {
   return output_bytes() - (ticket == head_ ? early_bytes_ : 0) >= shared_->options.unread_bytes_max;
 }
@@ -175,7 +177,7 @@ Ticket Connection::begin_part() {
   return ticket;
 }
 
-// Pushes are sent even while replies are muted.
+// Push messages are sent even if the client has turned replies off with CLIENT REPLY.
 Ticket Connection::begin_push() {
   const Ticket ticket = begin(nullptr);
   slot(ticket).muted = false;
@@ -204,9 +206,10 @@ void Connection::replace_by_error(Reply& reply, Reply::Mark start) {
   reply.error("TOOLARGE the response would have more than 15 MiB; ask for less");
 }
 
-// The parts of a reply, such as the elements of an EXEC, share one size limit. This deducts `bytes`
-// from that limit, but always leaves room for a short part such as OK. Replacing an OK by an error
-// would hide that its command has taken effect.
+// The parts of one reply, such as the elements of an EXEC reply, share a size budget. This function
+// deducts `bytes` from that budget. A part that exceeds the remaining budget is replaced by an
+// error. The budget never falls below kShortPartBytes, so that a short part such as OK can still
+// tell the client that its command has taken effect.
 void Connection::charge_part(size_t bytes) {
   constexpr size_t kShortPartBytes = 256;
   parts_room_ = std::max(parts_room_ - std::min(parts_room_, bytes), kShortPartBytes);

@@ -6,9 +6,9 @@
 //   slots_   [head_ ... next_)                     the replies of commands in flight, in order
 //   output   complete replies
 //
-// A reply goes to the output if all earlier ones are complete, and otherwise waits in its slot. So
-// a session may have many commands in flight. Callbacks may outlive the socket: after close(),
-// replies are dropped.
+// A session may have many commands in flight, which can complete in any order. A reply waits in its
+// slot until all earlier replies are complete, and then moves to the output. Callbacks may outlive
+// the socket: after close(), replies are dropped.
 //
 // Every Reply that the connection hands out is limited to limits::kRedisReplyBytesMax, and a larger
 // one is replaced by an error. The parts of one reply share that limit. Replies from a state
@@ -51,10 +51,11 @@ class Connection final : public listener::Connection {
   [[nodiscard]] std::weak_ptr<Connection> weak_from_this() { return shared_from_this(); }
 
   // ---- for its session ----------------------------------------------------------------------
-  // Returns the writer for an immediate reply. The caller must check is_full() if the reply can be
-  // large. REQUIRES: no command is in flight.
+  // Returns a writer that puts a reply directly into the output buffer. The caller must check
+  // is_full() if the reply can be large. REQUIRES: no command is in flight.
   [[nodiscard]] Reply reply();
-  // Writes an immediate reply after those of the commands in flight. `stats` may be null.
+  // Calls `write` to produce a reply now. The reply is sent after the replies of all commands in
+  // flight. `stats` may be null.
   template <class Write>
   void reply_in_order(CallStats* stats, Write&& write) {
     if (in_flight() > 0) {
@@ -76,15 +77,15 @@ class Connection final : public listener::Connection {
     }
   }
   // Reserves the slot of a future reply, and returns its ticket. `stats` may be null. `expected` is
-  // the estimated size of the reply. It counts as unsent output from now on, so that the connection
-  // stops taking commands before their replies use too much memory.
+  // the estimated size of the reply. These bytes count as unsent output from now on, so that the
+  // connection stops accepting commands before their replies use too much memory.
   [[nodiscard]] Ticket begin(CallStats* stats, size_t expected = 0);
   // Reserves a slot that continues the previous reply, such as an element of the reply of EXEC. No
   // push message is sent between the parts of one reply.
   [[nodiscard]] Ticket begin_part();
-  // Completes the reply for a ticket by calling `write` with a Reply. Later calls for the same
-  // ticket do nothing, because a command that was cancelled may still complete. After close(),
-  // `write` is not called.
+  // Completes the reply for a ticket by calling `write` with a Reply. Does nothing if the
+  // connection is closed or the ticket already has its reply. A second call for a ticket happens
+  // when a command is cancelled and then completes anyway.
   template <class Write>
   void finish(Ticket ticket, Write&& write) {
     if (is_closed() || !is_awaited(ticket)) {
@@ -107,7 +108,7 @@ class Connection final : public listener::Connection {
     early_bytes_ += &place == &slot(ticket).bytes ? place.size() : 0;
     finished(ticket);
   }
-  // Calls `write` to append a message that is not a reply. It is sent between two replies.
+  // Calls `write` to produce a push message. The message is never sent in the middle of a reply.
   template <class Write>
   void push(Write&& write) {
     if (is_open() && is_within_reply()) {

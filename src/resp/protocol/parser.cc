@@ -199,8 +199,8 @@ Parser::Line Parser::find_line(std::string_view input, std::string_view& line) {
   return Line::kWhole;
 }
 
-// The fast path for a count or length of up to four digits: returns it and moves at_ past its line.
-// Returns -1 for anything else, including an incomplete line.
+// The fast path for a header line such as "*3" or "$12", with up to four digits. Returns the number
+// and moves at_ past the line. Returns -1 for anything else, including an incomplete line.
 int64_t Parser::read_short(std::string_view input, char kind, int64_t max) {
   constexpr size_t kDigitsMax = 4;
   const std::string_view text = input.substr(at_);

@@ -103,8 +103,8 @@ class Parser {
 
 // Parses a decimal number without a plus sign, blanks or leading zeros, like Redis.
 [[nodiscard]] bool parse_integer(std::string_view text, int64_t& value);
-// Parses the cursor of SCAN like Redis: it may have a sign, and an empty one is 0. A negative
-// cursor is treated as 0, since we never issue one.
+// Parses a SCAN cursor as Redis does: a sign is allowed, and an empty string means 0. The server
+// never returns a negative cursor, so negative values are treated as 0.
 [[nodiscard]] bool parse_cursor(std::string_view text, uint64_t& value);
 
 }  // namespace quorate::resp

@@ -55,8 +55,9 @@ void ReplySink::write(const verb::Printable& answer, std::string_view only, Repl
   }
 }
 
-// If the reply must consist of a single field (`only_`), each other top-level field is written as
-// usual, and then removed here. That way the functions that write a field need no special case.
+// Removes an unwanted field from a reply that must contain only the field `only_`. Unwanted
+// top-level fields are first written as usual and then removed here, so that the functions that
+// write a field need no special case.
 void ReplySink::take_back_unwanted() {
   if (unwanted_ != kNone) {
     reply_.out().resize(unwanted_);

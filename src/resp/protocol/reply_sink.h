@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-// ReplySink: encodes the result of a service's command, such as QUEUE.EXTEND, as a RESP map, or as
-// the single field that Verb::reply names. The fields of nested structs are flattened into the map.
-// Fields with default values are included, because clients look them up by name. Durations and
-// timestamps are in milliseconds, with the suffix "_ms".
+// ReplySink: encodes the result of a service's command, such as QUEUE.EXTEND, as a RESP map. If the
+// command's Verb::reply names a field, only that field is sent. The fields of nested structs are
+// flattened into the map. Fields with default values are included, because clients look them up by
+// name. Durations and timestamps are in milliseconds, and their field names end in "_ms".
 #pragma once
 
 #include <string_view>
@@ -55,7 +55,8 @@ class ReplySink final : public verb::FieldSink {
   Reply& reply_;
   std::vector<Level> levels_;
   std::vector<bool> flat_;  // for each open object, whether it is flattened into its parent
-  // The offset at which the last top-level field begins, if it is not `only_` and must be removed.
+  // If only one field is wanted (`only_`), other top-level fields are written and then removed.
+  // This is the offset of the field to remove next, or kNone.
   size_t unwanted_ = kNone;
   static constexpr size_t kNone = SIZE_MAX;
 };

@@ -30,9 +30,9 @@
 
 namespace quorate::resp {
 
-// To make client ids unique across nodes, an id is node number * kIdsPerNode + a counter. The
-// factor is small enough to keep the ids of nodes that share a port below 2^53, so that JavaScript
-// clients can represent them exactly.
+// A client id that must be unique across nodes is node number * kIdsPerNode + a counter. Clients
+// get such ids when several server processes on one machine share a port. The factor is small
+// enough to keep those ids below 2^53, so that JavaScript clients can represent them exactly.
 inline constexpr uint64_t kIdsPerNode = 10'000'000'000;
 
 struct ServerOptions {

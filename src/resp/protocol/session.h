@@ -20,8 +20,9 @@ class Session {
     kLater,  // nothing was done; the command is offered again when a reply is finished
   };
   virtual ~Session() = default;
-  // Handles one command. The arguments are only valid during the call. It may only return kLater if
-  // another command is in flight, because otherwise nothing would trigger the retry.
+  // Handles one command. The arguments are only valid during the call. The session may return
+  // kLater only while another command is in flight, because that command's completion triggers the
+  // retry.
   [[nodiscard]] virtual Taken take_command(Arguments arguments) = 0;
   // Called when the connection has no more commands to offer for now. The session should then send
   // the commands that it has batched. Returns true if it has sent any, and so may accept more.
@@ -29,15 +30,17 @@ class Session {
   // Called, possibly several times, when no more commands will be read: the client has
   // disconnected, or the server stops. Commands that wait for an event must end now.
   virtual void on_gone() {}
-  // Called for every error reply. `command` is empty if the reply has no CallStats. `text` begins
-  // with the error's code.
+  // Called for every error reply. `command` is the name of the failed command, or empty if the
+  // reply is not counted in any command's statistics (CallStats). `text` begins with the error
+  // code.
   virtual void on_error(std::string_view /*command*/, std::string_view /*text*/) {}
   // True if the only command in flight is blocked and may stay so for a long time, for example
   // because it waits for a lock.
   [[nodiscard]] virtual bool is_waiting() const { return false; }
 };
 
-// The session must not keep the connection alive; the connection owns it.
+// Creates the session for a connection. The connection owns the session, so the session must not
+// hold an owning reference to the connection.
 using SessionMaker = UniqueFunction<std::unique_ptr<Session>(Connection&)>;
 
 }  // namespace quorate::resp

@@ -115,7 +115,7 @@ class TestStream final : public listener::Stream {
   Done written_;
 };
 
-// The peer's side of one connection.
+// The client's end of a fake connection, through which a test talks to the server.
 class TestPeer {
  public:
   template <class Server>

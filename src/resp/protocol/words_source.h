@@ -49,7 +49,7 @@ class WordsSource final : public verb::FieldSource {
   std::vector<Given> given_;
 };
 
-// Parses the arguments into a request struct T. They must not include the command's name.
+// Parses `arguments`, which must not include the command's name, into the request struct `value`.
 template <class T>
 [[nodiscard]] Status read_words(Arguments arguments, T& value) {
   static const std::vector<verb::FieldInfo> kFields = verb::fields_of_struct<T>();

@@ -15,8 +15,8 @@ constexpr uint64_t kPageBytes = 1024 * 1024;
 // After delivering changes for this long, the Feed yields to the event loop.
 constexpr Duration kTurnTime = Duration::millis(5);
 constexpr uint64_t kChangesPerClock = 16;
-// The Feed also checks for changes at this interval. It is not notified when a snapshot replaces
-// the local replica's state, and a notification from the leader can get lost.
+// The Feed polls for changes at this interval, because notifications are not enough. None is sent
+// when a snapshot replaces the local replica's state, and those from the leader can get lost.
 constexpr Duration kCheckInterval = Duration::seconds(1);
 // The pause between queries to the leader, so that a busy group is not queried for each entry.
 constexpr Duration kAskPause = Duration::millis(1);
@@ -210,7 +210,7 @@ void Feed::end_question(GroupId group, bool is_answered) {
 void Feed::deliver(GroupId group, Revision after, const kv::Trailed& page) {
   const auto& followers = sources_[group].followers;
   // A callback may rewind a listener, by calling follow() with a revision older than this page.
-  // Skip such a listener here, so that it gets its changes in order, starting with the next page.
+  // That listener must get the older changes first, so it gets nothing more from this page.
   const auto advance = [&](Revision to, const kv::Trailed::Entry* entry) {
     for (size_t at = 0; at < followers.size(); ++at) {
       Follower& follower = *followers[at];
@@ -242,8 +242,8 @@ void Feed::deliver(GroupId group, Revision after, const kv::Trailed& page) {
   }
 }
 
-// Calls on_gap() for each listener that has missed changes. Also runs each callback that was passed
-// to reach(), once its revision has been delivered.
+// Calls on_gap() for each listener that has missed changes. Also runs the reach() callbacks of each
+// listener that has now received the revision that it was waiting for.
 void Feed::report(GroupId group) {
   const auto& followers = sources_[group].followers;
   for (size_t at = 0; at < followers.size(); ++at) {

@@ -7,8 +7,8 @@
 // then notifies this node of the group's next entry. A group without listeners costs nothing.
 //
 // Invariants:
-//   1. A listener receives the changes of a group in the order of their revisions. These are either
-//      the changes of keys, without values, or the entries of ChangeLog::messages().
+//   1. A listener receives the changes of a group in the order of their revisions. Depending on its
+//      Content, a Feed delivers either key changes (without values) or Pub/Sub messages.
 //   2. If changes are lost, the listener gets on_gap(), and then the changes after the gap.
 //   3. No callback runs inside a call of the Feed, and every callback may call the Feed.
 #pragma once
@@ -27,8 +27,9 @@ class Feed final : private state::AppliedListener {
   class Listener {
    public:
     virtual ~Listener() = default;
-    // Receives one change. For a key in Redis database 1 to 15, the keyspace id is that of the
-    // database (kv::keyspace_of). The views in the change are only valid during the call.
+    // Receives one change. Redis databases 1 to 15 have keyspace ids of their own
+    // (kv::keyspace_of), and their changes arrive under those ids. The string views in the change
+    // are only valid during the call.
     virtual void on_change(GroupId, kv::KeyspaceId, const kv::Change&) = 0;
     virtual void on_gap(GroupId) = 0;
   };
@@ -42,14 +43,15 @@ class Feed final : private state::AppliedListener {
         only_messages_(content == Content::kMessages) {}
   ~Feed() override;
 
-  // Makes the listener receive every change of the group after the revision `after`. If it already
-  // follows the group and is past that revision, it is rewound and gets those changes again, or
-  // gets on_gap() if there are too many of them.
+  // Subscribes the listener to the group's changes after the revision `after`. A listener that is
+  // already past `after` receives those changes again. If there are too many changes to repeat, the
+  // listener gets on_gap().
   void follow(GroupId group, Revision after, Listener& listener);
   // A listener must leave all its groups before it is destroyed. Leaving twice is harmless.
   void leave(GroupId group, Listener& listener);
-  // Calls `done` when the listener has received the changes up to the revision, unless it leaves
-  // first. A listener that does not follow the group yet starts at that revision.
+  // Calls `done` once the listener has received the group's changes up to `revision`. `done` is not
+  // called if the listener leaves the group first. A listener that does not follow the group yet is
+  // subscribed to the changes after `revision`.
   void reach(GroupId group, Revision revision, Listener& listener, UniqueFunction<void()> done);
 
  private:

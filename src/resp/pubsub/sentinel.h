@@ -2,9 +2,9 @@
 // Sentinel: implements a node's optional Redis Sentinel port. Clients use it to find another node
 // when theirs has died.
 //
-// The "master" is the leader of the default keyspace, so that requests need not be forwarded. Every
-// node accepts every command, so a change of leader is not announced. A switch is only announced
-// when a node that was reported as the master has died.
+// The leader of the default keyspace is reported as the "master", so that requests need not be
+// forwarded. A failover is announced only when a reported master has died. After any other leader
+// change, clients can stay connected, because every node accepts every command.
 #pragma once
 
 #include <set>
@@ -29,8 +29,8 @@ class Sentinel {
   [[nodiscard]] const NodeView* master(const ClusterView& view);
   // Returns the description of each master for INFO.
   [[nodiscard]] std::vector<std::string> describe_masters();
-  // Starts to check periodically whether a reported master has died, in order to announce the
-  // failover. The checks continue as long as any client is subscribed.
+  // Starts periodic checks of the nodes that clients were given as the master. If such a node has
+  // died, a failover is announced. The checks continue as long as any client is subscribed.
   void watch();
 
  private:

@@ -24,8 +24,8 @@ constexpr size_t kSubscriptionBytes = 256;
 // all without yielding, so too many would block the event loop.
 constexpr size_t kConnectionSubscriptionsMax = 65'536;
 // Limits on pattern subscriptions. Each message is matched against all patterns, and sent to all
-// their subscribers, without yielding to the event loop. A pattern has a weight of one, plus one
-// for every 64 bytes.
+// their subscribers, without yielding to the event loop. A pattern's weight estimates the cost of
+// matching it: one, plus one for every 64 bytes.
 constexpr size_t kPatternWeightMax = 10'000;
 constexpr size_t kPatternSubscriptionsMax = 65'536;
 constexpr size_t kUnwrittenBatchesMax = 256;
@@ -39,7 +39,8 @@ std::string topic_of(Subscription kind, std::string_view name) {
 Subscription kind_of(std::string_view topic) { return static_cast<Subscription>(topic[0]); }
 std::string_view name_in(std::string_view topic) { return topic.substr(1); }
 
-// Turns "message" into "pmessage" or "smessage", for example.
+// Prefixes `word` with the letter of the subscription kind. For example, "message" becomes
+// "pmessage" for a pattern and "smessage" for a shard channel.
 std::string with_letter(Subscription kind, std::string_view word) {
   return kind == Subscription::kChannel ? std::string(word) : topic_of(kind, word);
 }
@@ -103,7 +104,8 @@ Subscriber::Topics Subscriber::confirm(const Subscriptions::Revisions& revisions
   const std::unique_ptr<Pending> pending = std::move(pending_);
   // Messages were buffered while the SUBSCRIBE or UNSUBSCRIBE was pending. Keep the order of the
   // log: first the messages published before the command, then its confirmation, then the later
-  // messages. A new subscription skips the earlier messages, and a removed one the later messages.
+  // messages. A topic that the command adds gets only the later messages. A topic that it removes
+  // gets only the earlier messages.
   const auto send_messages = [&](bool after_command) {
     for (const Buffered& message : pending->messages) {
       const bool is_after = message.revision > revisions.at(message.group);
@@ -140,7 +142,7 @@ bool Subscriber::send(std::string_view topic, GroupId group, const kv::Change& m
     reply.bulk(message.key);
     reply.bulk(message.value);
   };
-  // The state is read again, because has_room_for() may have closed this connection.
+  // Check state_ again: has_room_for() above may have closed this connection.
   if (state_ == State::kIdle) {
     connection_.push(write);
     return true;
@@ -390,9 +392,9 @@ void Subscribers::tick() {
   }
 }
 
-// Sends the heartbeats that keep this node's subscriptions alive in each keyspace. It then stops
-// listening to keyspaces that have no subscribers left. If a keyspace's messages may have been
-// missed, it stops listening there too, and disconnects the subscribers.
+// Sends the heartbeats that keep this node's subscriptions alive in each keyspace. Stops listening
+// to a keyspace that has no subscribers left. If this node may have missed messages of a keyspace,
+// disconnects that keyspace's subscribers and stops listening to it.
 void Subscribers::renew_audiences() {
   std::vector<kv::KeyspaceId> ended;
   for (auto& [keyspace, audience] : audiences_) {
@@ -440,8 +442,8 @@ void Subscribers::check_members() {
 }
 
 // Disconnects the subscribers of a keyspace, and asks its groups to remove this node's
-// subscriptions. Copies of `keep` are held until the groups have answered, so that the caller can
-// wait for that.
+// subscriptions. References to `keep` are held until all groups have responded, so the caller can
+// use the deleter of `keep` as a completion callback.
 void Subscribers::close_audience(kv::KeyspaceId keyspace, const std::shared_ptr<void>& keep) {
   Audience& audience = audiences_.at(keyspace);
   const bool has_rows = audience.subscriptions != nullptr &&

@@ -5,15 +5,16 @@
 //
 // Each Raft group applies a SUBSCRIBE and its UNSUBSCRIBE at some revision. The client receives
 // exactly the messages between those two revisions, so the receiver count that PUBLISH returns is
-// accurate. A revision is only known once the group has responded, so messages are buffered until
-// all groups have. Each message is then sent before the confirmation, sent after it, or dropped.
+// accurate. The node learns the revisions from the groups' responses, so it buffers messages until
+// all groups have responded. A message's own revision then decides whether the client receives it,
+// and whether it goes before or after the confirmation of the command.
 //
 //                   begin()            begin()
 //   kSubscribing  <---------  kIdle  --------->  kUnsubscribing
 //                 --------->         <---------
 //                  confirm()          confirm()
 //
-// A client that would miss a message is disconnected.
+// Messages are never skipped silently: if one cannot be delivered, the client is disconnected.
 #pragma once
 
 #include <map>
@@ -49,9 +50,9 @@ class Subscriber {
   // Starts a SUBSCRIBE or UNSUBSCRIBE, as `state` says, and returns the topics that it adds or
   // removes. REQUIRES: state() is kIdle.
   const Topics& begin(State state, Kind kind, Arguments names, Ticket ticket);
-  // Completes the pending SUBSCRIBE or UNSUBSCRIBE, which each group has applied at the given
-  // revision. It sends the confirmations and the buffered messages in the right order. Returns the
-  // topics that the command has removed.
+  // Completes the pending SUBSCRIBE or UNSUBSCRIBE, and returns the topics that it has removed.
+  // `revisions` says when each group applied the command. The client receives the buffered messages
+  // from before the command, then the confirmations, then the later messages.
   Topics confirm(const Subscriptions::Revisions& revisions);
   // Sends or buffers a message. Returns false if the client has too many unread messages.
   [[nodiscard]] bool send(std::string_view topic, GroupId group, const kv::Change& message);
@@ -111,11 +112,11 @@ class Subscribers {
   // Returns an error text if subscribe() would exceed a limit, otherwise an empty string.
   [[nodiscard]] std::string_view limit_error(const Subscriber& subscriber, Kind kind,
                                              Arguments names) const;
-  // subscribe() and unsubscribe() send the confirmations and finish the ticket, possibly later.
-  // REQUIRES: the connection has no other command in flight, and for subscribe(), there is no
-  // limit_error().
+  // subscribe() and unsubscribe() send the reply for `ticket`, possibly after they have returned.
+  // REQUIRES: the connection has no other command in flight. For subscribe(), limit_error() must
+  // have returned an empty string.
   void subscribe(Subscriber& subscriber, Kind kind, Arguments names, Ticket ticket);
-  // Without names, it ends all subscriptions of this kind.
+  // If `names` is empty, ends all of the client's subscriptions of this kind.
   void unsubscribe(Subscriber& subscriber, Kind kind, Arguments names, Ticket ticket);
   // Ends all subscriptions without a confirmation. Must be called before a connection is destroyed.
   void remove(Subscriber& subscriber);

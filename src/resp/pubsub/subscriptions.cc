@@ -12,8 +12,8 @@ namespace {
 
 constexpr size_t kBatchRowsMax = 1'000;
 constexpr Duration kRepeatAfter = Duration::millis(100);
-// A node that stops waits this long for the groups to remove its subscriptions. If that fails, each
-// leader removes them when the heartbeats have been missing for a while.
+// At shutdown, a node waits this long for the groups to remove its subscriptions. Any remaining
+// subscriptions expire later, because the node no longer sends heartbeats.
 constexpr Duration kForgetTime = Duration::seconds(1);
 
 }  // namespace
@@ -113,8 +113,10 @@ void Subscriptions::on_change(GroupId group, kv::KeyspaceId keyspace, const kv::
   }
 }
 
-// The leader removes this node's subscriptions after kListenerSilenceMax without a heartbeat. A
-// partitioned node would not be notified of the removal, so it applies the same timeout itself.
+// Sends a heartbeat to each group to keep this node's subscriptions alive. A group's leader removes
+// the subscriptions after kListenerSilenceMax without a heartbeat. During a network partition, this
+// node would not learn of the removal. So it treats its subscriptions as lost if a group has
+// confirmed no heartbeat for kListenerSilenceMax.
 void Subscriptions::renew() {
   const Instant now = backend_.clock.now();
   for (auto& [group, at] : renewed_) {

@@ -19,7 +19,8 @@ namespace quorate::resp {
 
 class Subscriptions final : private Feed::Listener {
  public:
-  // For each Raft group, the revision at which it has applied a batch of subscription changes.
+  // Maps each Raft group to the revision at which a batch of subscription changes took effect in
+  // that group.
   using Revisions = std::map<GroupId, Revision>;
   using OnMessage = UniqueFunction<void(GroupId, const kv::Change&)>;
 

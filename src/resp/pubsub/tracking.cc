@@ -6,8 +6,8 @@
 namespace quorate::resp {
 namespace {
 
-// The memory limit for all tracked keys, and the overhead that is counted for each key and for each
-// of its readers.
+// kTrackedBytesMax limits the memory for all tracked keys. Each key, and each client that tracks
+// it, counts with an overhead of kTrackedBytes.
 constexpr size_t kTrackedBytesMax = 256 * 1024 * 1024;
 constexpr size_t kTrackedBytes = 96;
 // If a client's unsent invalidations exceed this size, it is told to invalidate all keys instead.
@@ -115,10 +115,11 @@ void Tracker::invalidate_all() {
   state_ = std::max(state_, State::kPending);
 }
 
-// An invalidation must not overtake a reply that may contain the old value. So the batch in
-// waiting_ is held until the replies in flight are written. Newer invalidations collect in fresh_,
-// so that steady traffic cannot delay that batch forever. A blocked command such as BLPOP delays
-// nothing: no reply precedes it, and it has not read its keys yet.
+// Sends the pending invalidations. They must not overtake a reply that may contain the old value,
+// so the batch in waiting_ is held until the replies in flight are written. Newer invalidations
+// collect in fresh_, so that steady traffic cannot delay that batch forever. The batch does not
+// wait for a blocked command such as BLPOP: all earlier replies have been written, and the command
+// has not read its keys yet.
 void Tracker::flush(const Subscribers& subscribers, env::Timer& timer) {
   const auto [first, end] = connection_.open_tickets();
   while (!waiting_.empty() || !fresh_.empty()) {

@@ -3,13 +3,14 @@
 // Tracker: sends the invalidations to one of them.
 //
 // Invariants:
-//   1. No change is missed. A key is registered before it is read, and the Feed has been following
-//      its group since before that. A lagging replica may also report an earlier change.
+//   1. No change is missed. A key is registered before it is read, and the change feed already
+//      covers the key's group by then. A lagging replica may also report a change from before the
+//      read, which only causes an unnecessary invalidation.
 //   2. An invalidation is sent only after the replies that were in flight when it was created. So a
 //      client never caches a value after the invalidation for that value.
 //   3. If the keys are unknown or too many, the client is told to invalidate all keys.
-//   4. With NOLOOP, a change that may be the client's own leaves the key registered. A follower may
-//      only see that change after the client has read and cached the key again.
+//   4. With NOLOOP, a key stays registered after a change that may be the client's own. The reason
+//      is that a follower may see the change late, when the client has cached the key again.
 //
 // The states of a Tracker:
 //
@@ -61,17 +62,19 @@ class Tracker {
   // first read after it.
   [[nodiscard]] bool tracks(uint64_t command);
 
-  // Queues the invalidation of a key. Keys with the same `message` are sent in one push. `message`
-  // is the matching prefix in BCAST mode, and otherwise usually the key itself.
+  // Queues the invalidation of a key. `message` groups the keys: all keys with the same value are
+  // sent in one push. In BCAST mode, the value is the prefix that the key matches. In other modes,
+  // it is usually the key itself.
   void invalidate(const std::string& message, std::string_view key);
-  // Like invalidate(), but honours NOLOOP. Returns false if the client has made the change itself,
-  // or if that is not known yet because it still has commands in flight.
+  // Like invalidate(), but skips the client's own changes if NOLOOP is set. Returns true if the
+  // invalidation was queued. If commands in flight may have caused the change, the function returns
+  // false, and the decision is postponed until those commands have finished.
   bool invalidate_change(const std::string& message, GroupId group, const kv::Change& change);
   void invalidate_all();
   void note_write(const Backend::Write& write);
   // Sends the queued invalidations, except those that must wait for replies in flight (invariant 2
-  // above). A RESP2 connection only receives them if it is a Pub/Sub subscriber, as it has no push
-  // messages otherwise.
+  // above). RESP2 has no push messages, so a RESP2 connection receives invalidations only if it is
+  // the REDIRECT target and a Pub/Sub subscriber.
   void flush(const Subscribers& subscribers, env::Timer& timer);
   // Tells the tracker that more replies have been written. Returns true if invalidations were
   // waiting for a reply, in which case the caller must call flush() again.
@@ -90,8 +93,8 @@ class Tracker {
   [[nodiscard]] Scope& scope() const { return scope_; }
 
  private:
-  // A change that arrived while a NOLOOP client had commands in flight. The client's own changes
-  // need no invalidation, but only the results of those commands will show whether this is one.
+  // A change that arrived while a NOLOOP client had commands in flight. The results of those
+  // commands will show whether the client made the change itself, and so needs no invalidation.
   struct Undecided {
     GroupId group;
     Revision revision;
@@ -118,7 +121,8 @@ class Tracker {
   bool has_lost_target_ = false;
   std::optional<uint64_t> caching_at_;  // the sequence number of the last CLIENT CACHING
   std::optional<uint64_t> cached_at_;   // the sequence number of the first read after that
-  // These invalidations are sent when all replies before the ticket waits_until_ are written.
+  // The invalidations in waiting_ are held back until all earlier replies have been written. A
+  // reply is earlier if its sequence number (ticket) is below waits_until_.
   Invalidations waiting_;
   Ticket waits_until_ = 0;
   Invalidations fresh_;                // the invalidations that were queued after those in waiting_
@@ -137,8 +141,8 @@ class Tracking final : private Feed::Listener {
   Tracking(Backend& backend, Feed& feed, const Subscribers& subscribers)
       : backend_(backend), feed_(feed), subscribers_(subscribers) {}
 
-  // Turns tracking on or replaces its options, as soon as the Feed follows all groups of the
-  // keyspace. The connection must own the Scope.
+  // Turns tracking on or replaces its options. This takes effect once the change feed delivers the
+  // changes of all groups of the keyspace. `connection` must own `scope`.
   void start(Connection& connection, Scope& scope, Tracker::Options options, Scope::Done done);
   // Turns tracking off. Must be called before a connection is destroyed.
   void stop(uint64_t connection);
@@ -146,8 +150,8 @@ class Tracking final : private Feed::Listener {
   // for the read's reply in the same iteration of the event loop, so that an invalidation cannot
   // overtake that reply.
   void before_read(uint64_t connection, uint64_t command, const redis::KeyUses& uses);
-  // Call this when the reply that a client's invalidations were waiting for has been written, or
-  // its command has blocked. The invalidations are then sent.
+  // Sends the invalidations that were held back behind the reply to a command. Call this when that
+  // reply has been written, or when the command starts to block, as BLPOP may.
   void resume(uint64_t connection);
   void note_write(uint64_t connection, const Backend::Write& write);
   // Sets the maximum number of tracked keys, and invalidates any keys in excess of it. With 0, the

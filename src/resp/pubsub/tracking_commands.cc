@@ -80,7 +80,7 @@ std::string add_prefixes(Arguments added, Tracker::Options& options) {
   for (size_t at = 0; at < added.size(); ++at) {
     const std::string_view prefix = added[at];
     if (prefix.size() > limits::kKeyBytesMax) {
-      return "TOOLARGE the prefix is longer than any key";
+      return "TOOLARGE the prefix is longer than the maximum key size";
     }
     const auto overlaps = [prefix](std::string_view other) {
       return prefix.starts_with(other) || other.starts_with(prefix);
@@ -105,8 +105,9 @@ std::string add_prefixes(Arguments added, Tracker::Options& options) {
   return {};
 }
 
-// Finds the connection that REDIRECT names, and stores it in `options`. It must belong to the same
-// user, because invalidations reveal key names. Returns an error text, or an empty string.
+// Finds the connection that REDIRECT names, and stores it in `options`. That connection must belong
+// to the same user as `client`, because invalidations reveal key names. Returns an error text, or
+// an empty string.
 std::string find_target(Client& client, int64_t id, Tracker::Options& options) {
   if (const NodeId node = localize_client_id(client.context(), id); !node.none()) {
     return "ERR that client is connected to node " + std::to_string(node.value()) +
@@ -128,7 +129,8 @@ std::string plan_tracking(Client& client, const TrackingWords& words, Tracker::O
   const Tracker* const before = client.context().tracking.find(client.connection().id());
   options.mode = words.mode();
   options.is_noloop = words.noloop;
-  // NOLOOP needs the revisions of the client's writes, which groups report from format level 1 on.
+  // NOLOOP recognizes the client's own writes by their revisions. Groups report these revisions
+  // only once the cluster has been upgraded to format level 1.
   if (words.noloop && client.context().active_level() < redis::kLevel1.number()) {
     return "ERR " + state::not_finalized("NOLOOP", redis::kLevel1.number());
   }

@@ -71,7 +71,7 @@ uint64_t number_of(std::string_view body) {
   return number != nullptr && number->is_int64() ? static_cast<uint64_t>(number->get_int64()) : 0;
 }
 
-// End describes the last complete line of an audit file, after which the log continues.
+// Describes the last complete line of an audit file. New lines are appended after that line.
 struct End {
   uint64_t bytes = 0;   // excluding a partial line left by a power cut
   uint64_t number = 0;  // the last line's number; 0 if there is none
@@ -101,7 +101,8 @@ Result<End> read_end(int file, const std::string& path) {
       take_apart(std::string_view(tail).substr(before == std::string::npos ? 0 : before + 1), line);
   const uint64_t number = read ? number_of(line.body) : 0;
   if (number == 0) {
-    return Status(Code::kCorrupted, path + ": its last line is not an audit record; move it away");
+    return Status(Code::kCorrupted,
+                  path + ": its last line is not an audit record; move the file away");
   }
   return End{begin + last + 1, number, std::string(line.chain)};
 }
@@ -118,8 +119,8 @@ uint64_t number_in(std::string_view name) {
   return error == std::errc() && end == name.data() + name.size() ? number : 0;
 }
 
-// Reads the end of the newest rotated file. The process may have crashed after the rotation and
-// before the first line of the new file.
+// Reads the last line of the newest rotated file. The hash chain continues from that line if
+// audit.log is empty, as after a crash right after a rotation.
 Result<End> read_newest_kept(const std::string& directory) {
   const std::vector<std::string> files = audit_files(directory);
   for (auto path = files.rbegin(); path != files.rend(); ++path) {
@@ -203,8 +204,8 @@ void Audit::note(const AuditEvent& event) {
   }
 }
 
-// Takes a token from the caller's token bucket, and returns false if it is empty. A request is
-// logged before its rights are checked, so without this rate limit any user could fill the disk.
+// Rate-limits logging with a token bucket per caller. Returns false if no token is left. Requests
+// are logged before they are authorized, so without this limit any user could fill the disk.
 bool Audit::take_request_token(std::string_view caller, int64_t second) {
   int64_t& full_at = requests_full_at_[std::string(caller)];
   full_at = std::clamp(full_at, second, second + kRequestsAtOnce);
@@ -358,7 +359,7 @@ Status AuditCheck::finish() const {
                   "the log is empty, although a node writes a line each time it starts");
   }
   if (!known_.within.empty() && !is_within_) {
-    return Status(Code::kCorrupted, "no line has the chain " + known_.within +
+    return Status(Code::kCorrupted, "no line has the chain hash " + known_.within +
                                         ": the log was truncated before that line");
   }
   return Status::success();

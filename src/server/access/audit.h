@@ -42,12 +42,12 @@ class Audit {
   static constexpr uint64_t kFileBytesMax = 64 * 1024 * 1024;
   // The burst size of the rate limit for denials. The sustained rate is one per second.
   static constexpr int64_t kRefusalsAtOnce = 100;
-  // Each caller has a rate limit for requests that are logged before they run (outcome "asked"),
-  // and this is its burst size. Above the limit, such requests are logged without their details.
+  // Requests are logged before they run, with the outcome "asked". These lines are rate-limited per
+  // caller, with this burst size. Requests above the limit are logged without their details.
   static constexpr int64_t kRequestsAtOnce = 1'000;
 
-  // Opens `directory`/audit.log and continues at its end. Returns kCorrupted if the last line is
-  // not a valid one: an operator should look at the file before anything is added.
+  // Opens `directory`/audit.log for appending. Returns kCorrupted if the last line is invalid, so
+  // that an operator can inspect the file before anything is appended.
   [[nodiscard]] static Result<std::unique_ptr<Audit>> open(const env::Clock& clock,
                                                            const std::string& directory,
                                                            uint32_t node);
@@ -83,7 +83,8 @@ class Audit {
   int64_t second_ = 0;
   int64_t refusals_ = kRefusalsAtOnce;  // denials that may be logged now (token bucket)
   uint64_t left_out_ = 0;
-  // For each caller, the second at which its token bucket for requests is full again.
+  // The state of the per-caller rate limit (see kRequestsAtOnce): the time, in seconds, at which
+  // each caller's token bucket will be full again.
   std::map<std::string, int64_t> requests_full_at_;
   // Counts how often each event has repeated since the last sync(). The key is the event's four
   // fields.

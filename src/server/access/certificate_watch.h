@@ -16,7 +16,7 @@ namespace quorate::server {
 
 class CertificateWatch {
  public:
-  // REQUIRES: the files are loaded after this call, so that no change is missed.
+  // Construct the watch before loading the files, or a change between the two steps is missed.
   explicit CertificateWatch(std::vector<std::string> paths);
 
   // Returns true if the files should be loaded now. Should be called about once a second.

@@ -12,15 +12,16 @@ namespace {
 
 constexpr size_t kRememberedMax = 10'000;
 // The maximum numbers of queued password checks: in total, for one client address, and for one user
-// at that address. Behind a load balancer, all clients share an address. The limits are therefore
-// high, so that an attacker at that address delays the other logins instead of getting them
-// refused.
+// at that address. Behind a load balancer, all clients share an address. With low limits, one
+// attacker could fill that address's share of the queue, and all other logins would be refused.
+// With these high limits, they are only delayed.
 constexpr size_t kChecksMax = 2'048;
 constexpr size_t kChecksPerAddress = 1'024;
 constexpr size_t kChecksPerUser = 256;
-// If the queue of password checks is full, a wrong password is refused at once, while the right one
-// would be accepted from the cache. An attacker could thus test guesses without the slow hash. So
-// after a refusal, the logins of that user from that address bypass the cache for this long.
+// How long a user's logins from one address bypass the cache of verified passwords, after a login
+// was refused because the queue of password checks was full. Without this, an attacker could fill
+// the queue and then test guesses without the slow hash: a wrong guess would be refused at once,
+// and the right one accepted from the cache.
 constexpr Duration kUncachedAfterRefusal = Duration::seconds(1);
 
 // A dummy hash for unknown users, so that the response time does not reveal which users exist.
@@ -28,7 +29,7 @@ constexpr std::string_view kNobodysHash =
     "scrypt$14$8$1$AAAAAAAAAAAAAAAAAAAAAA==$AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA=";
 
 Status wrong_credentials() {
-  return {Code::kUnauthenticated, "no such user or token, or a wrong secret"};
+  return {Code::kUnauthenticated, "the user name, password or token is wrong"};
 }
 
 Status too_many_checks() {
@@ -138,8 +139,9 @@ const NodeGate::Known* NodeGate::find(Kind kind, const std::string& name) {
 }
 
 // Returns true if the secret must be checked as a token, not as a password. Redis's "AUTH secret"
-// implies the user "default", and may carry either. If that user does not exist, the secret is
-// always treated as a token, so that a wrong secret costs no slow password check.
+// implies the user "default", and its secret may be a token or a password. If that user does not
+// exist, the secret is always treated as a token, so that a wrong secret costs no slow password
+// check.
 bool NodeGate::is_token(const listener::Credentials& credentials) {
   if (credentials.user != listener::Credentials::kDefaultUser) {
     return credentials.user.empty();
@@ -273,8 +275,8 @@ Result<CallerRef> NodeGate::result_of_check(bool matches) {
 void NodeGate::end_check(const Result<CallerRef>& result) {
   Check ended = std::move(checks_.front());
   checks_.pop_front();
-  // The addresses are served round-robin, and so are the users of one address: the stable sort
-  // moves this address to the end of the queue, and this user to the very end.
+  // Serve addresses round-robin, and likewise the users of one address. The new order is: checks
+  // from other addresses, then other users at this address, then the user who was just served.
   const auto rank = [&ended](const Check& check) {
     return check.address != ended.address                     ? 0
            : check.credentials.user != ended.credentials.user ? 1

@@ -7,9 +7,9 @@
 //   user and password       checked by the PasswordWorker; successful checks are cached until the
 //                           user's hash changes
 //   the user "default"      as in Redis's "AUTH secret": the secret is a token, or else the
-//                           password of a user with that name
-//   the root token          from a file of this machine; has all rights, for the first user and
-//                           in case the other credentials are lost
+//                           password of the user named "default"
+//   the root token          read from a local file; has all rights, and is used to create the first
+//                           user or to recover from lost credentials
 #pragma once
 
 #include <list>
@@ -40,14 +40,14 @@ struct TokenParts {
 
 class NodeGate final : public listener::Gate {
  public:
-  // The objects in Parts must outlive the gate. The constructor's `root_token` is empty if the node
-  // has no root token.
+  // The objects in Parts must outlive the gate.
   struct Parts {
     const env::Clock& clock;
     node::Placement& placement;
     PasswordWorker& passwords;
     Audit& audit;
   };
+  // `root_token` is empty if the node has no root token.
   NodeGate(const Parts& parts, std::string_view root_token);
 
   void admit(const listener::Credentials& credentials, std::string_view peer,
@@ -103,8 +103,8 @@ class NodeGate final : public listener::Gate {
   std::list<Check> checks_;  // a queue; the PasswordWorker runs only the first check
 };
 
-// Converts a stored user or token to a Caller. Its grants name objects such as keyspaces, and those
-// names are resolved to ids.
+// Converts a stored user or token to a Caller. Names in the grants, such as keyspace names, are
+// resolved to ids.
 [[nodiscard]] CallerRef caller_of(const meta::Principal& principal, const meta::State& state);
 
 }  // namespace quorate::server

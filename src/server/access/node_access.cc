@@ -39,17 +39,17 @@ Status NodeAccess::check_user(std::string_view name, std::string_view password) 
   return check_name(name);
 }
 
-// Commits the change, and then waits until this node's replica has applied it, by means of a
-// follower read. Logins are checked against that replica, so the client can use the new credentials
-// at once.
+// Commits the change, and then waits until this node's replica has applied it. The wait is
+// implemented as a follower read. Logins are checked against the local replica, so the client can
+// use the new credentials at once.
 void NodeAccess::propose(const meta::Command& command, UniqueFunction<void(Status)> done) {
   parts_.placement.propose(command,
                            [this, done = std::move(done)](const meta::Answer& answer) mutable {
                              if (!answer.ok()) {
                                return done(answer.status());
                              }
-                             // Ignore a failure of the read, because the change is already
-                             // committed.
+                             // This read only waits for the local replica. Ignore its errors,
+                             // because the change is already committed.
                              list(Kind::kUser, "", {state::Consistency::kFollower, {}},
                                   [reply = std::move(done)](const Result<AccessPage>&) mutable {
                                     reply(Status::success());

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 // Secrets: creates, hashes and compares passwords and tokens. Nothing here is ever logged.
 //
-//   a token's hash      "sha256$<hex>": a token has 256 random bits, which cannot be guessed
-//   a password's hash   "scrypt$<log2 n>$<r>$<p>$<salt>$<hash>", base64: deliberately slow, tens of
-//                       milliseconds and 16 MiB per attempt
+//   a token's hash      "sha256$<hex>". A fast hash is enough, because a token has 256 random bits.
+//   a password's hash   "scrypt$<log2 n>$<r>$<p>$<salt>$<hash>", with salt and hash in base64. To
+//                       slow down guessing, each attempt takes tens of milliseconds and 16 MiB.
 #pragma once
 
 #include <condition_variable>

@@ -47,7 +47,8 @@ Result<std::string> read_root_token(const std::string& path) {
 
 namespace {
 
-// The directory need not exist yet. In that case its nearest existing ancestor must be writable.
+// Checks that the data directory is writable. If it does not exist yet, checks its nearest existing
+// ancestor.
 Status check_directory(const std::string& data) {
   std::error_code error;
   std::filesystem::path path = std::filesystem::absolute(data, error);

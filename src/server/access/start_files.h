@@ -30,7 +30,8 @@ struct StartFiles {
 // readable only by its owner, and that the data directory is writable. Reports all problems, one
 // per line, and changes nothing.
 [[nodiscard]] Status check_files(const StartFiles& files);
-// Checks only that other nodes accept the certificate. If they do not, a node warns but starts.
+// Checks that other nodes would accept this node's TLS certificate. A starting server treats a
+// failure of this check only as a warning.
 [[nodiscard]] Status check_acceptance(const StartFiles& files);
 
 }  // namespace quorate::server

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// The HTTP routes through which `quorate backup` and `quorate restore` reach Backups.
+// The HTTP routes that `quorate backup` and `quorate restore` call. The class Backups does the
+// work.
 #include <algorithm>
 #include <utility>
 
@@ -179,7 +180,7 @@ constexpr http::Parameter kOfBackup = {"backup", In::kQuery, "integer",
 constexpr http::Parameter kOfNode = {"node", In::kQuery, "integer",
                                      "The node that has opened the snapshot."};
 constexpr http::Parameter kOfSurvivor = {"survivor", In::kQuery, "boolean",
-                                         "Use only the files of this node, without a majority."};
+                                         "Read only this node's files; no quorum is needed."};
 constexpr http::Parameter kOfOffset = {"offset", In::kQuery, "integer",
                                        "The offset of the first byte. Default: 0."};
 constexpr http::Parameter kOfRestore = {"restore", In::kQuery, "integer",
@@ -265,7 +266,7 @@ constexpr http::RouteRow<Backups> kBackupRoutes[] = {
              http::Body::kJson, R"({"at_ms":1700000000000,"gap_ms":0,"indexes":[9,4]})"),
      put_archive},
     {backup_route(Method::kDelete, "/cluster/backup/archives/{archive}",
-                  "Stop keeping the log for an archive.", kArchiveParameters),
+                  "Stop retaining log entries for a backup archive.", kArchiveParameters),
      delete_archive},
     {backup_route(Method::kGet, "/cluster/restore/revision",
                   "Get the current revision of a group. The state that is restored into the group "

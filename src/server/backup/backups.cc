@@ -19,8 +19,8 @@ constexpr Duration kBackupSilenceMax = Duration::seconds(600);
 // The maximum number of concurrent backups, each of which keeps old snapshot files on the disk. At
 // the limit, a new backup evicts the one that has been idle the longest.
 constexpr size_t kBackupsMax = 8;
-// How long a backup waits for a group to start a new snapshot before it uses the existing one. The
-// wait restarts while the node is writing the snapshot of another group.
+// If a group does not start a new snapshot within this time, the backup uses the group's existing
+// snapshot. The timeout is reset as long as the node is busy writing another group's snapshot.
 constexpr Duration kSnapshotStartTimeout = Duration::seconds(2);
 // The cluster status shows a warning if a backup archive is this far behind the log.
 constexpr Duration kArchiveLagWarned = Duration::seconds(900);
@@ -144,8 +144,8 @@ void Backups::ask_data_groups(Position position, UniqueFunction<void(Result<Posi
   }
 }
 
-// Finds a log index that covers all acknowledged writes of the group. The response to any
-// linearizable query has such an index, so this sends an empty query.
+// Finds a log index that covers all acknowledged writes of the group. The function sends an empty
+// linearizable query, and takes the index from the response.
 void Backups::ask_index(GroupId group, UniqueFunction<void(Result<Index>)> done) {
   const std::string nothing = state::encode_ready_query({});
   parts_.node.query({.group = group,
@@ -170,8 +170,9 @@ void Backups::read(const Read& read, NodeId node, Answered done) {
   read_from(read, node.none() ? sources_of(read.group) : std::vector{node}, {}, std::move(done));
 }
 
-// Returns the live nodes with a replica, best first. This node comes first, so that an operator can
-// choose which node does the work, and the data need not cross the links between nodes.
+// Returns the live nodes that have a replica of `group`, in the order in which to try them. This
+// node comes first, which avoids traffic between nodes. An operator can thus choose the node that
+// serves a backup by connecting to that node.
 std::vector<NodeId> Backups::sources_of(GroupId group) const {
   std::vector<NodeId> nodes;
   const auto add = [&](NodeId node) {
@@ -198,7 +199,7 @@ void Backups::read_from(const Read& read, std::vector<NodeId> nodes, Status fail
                         Answered done) {
   if (nodes.empty()) {
     return done(failure.ok() ? Status(Code::kUnavailable,
-                                      "no node with " + group_name(read.group) + " responds")
+                                      "no replica of " + group_name(read.group) + " responds")
                              : failure);
   }
   const NodeId node = nodes.front();
@@ -270,7 +271,7 @@ Result<std::string> Backups::read_here(const Read& read) {
       backup->second.snapshots[read.group].file == nullptr) {
     return Status(Code::kNotFound, "node " + std::to_string(parts_.node.id().value()) +
                                        " no longer has the snapshots of this backup, because it "
-                                       "was restarted or the backup stalled; start it again");
+                                       "was restarted or the backup stalled; run a new backup");
   }
   Snapshot& snapshot = backup->second.snapshots[read.group];
   snapshot.needs_log = false;
@@ -313,9 +314,9 @@ Result<std::string> Backups::open(const Read& read, node::Group& group) {
   return answer;
 }
 
-// Returns true if the backup should wait for a new snapshot, and starts one if necessary. An old
-// snapshot and the log after it would also do, but a new snapshot keeps the backup small and its
-// restore fast. The old one is used if the disk is nearly full or the attempt fails.
+// Returns true if the backup should wait for a new snapshot, and starts that snapshot if necessary.
+// A new snapshot leaves less log to copy, which keeps the backup small and its restore fast. The
+// backup falls back to the existing snapshot if the disk is nearly full or the new snapshot fails.
 bool Backups::awaits_new_snapshot(Snapshot& snapshot, node::Group& group) {
   const bool is_disk_short = parts_.node.peers().report_of(parts_.node.id()).is_short_of_disk;
   if (is_disk_short || snapshot_index(group.id()) >= snapshot.wanted) {
@@ -422,8 +423,8 @@ void Backups::poll(Instant now, uint64_t log_bytes_max) {
   update_readers();
 }
 
-// Loads each archive's log position from the local replica of the meta group. After a restart, it
-// does nothing until that replica has replayed its log, because the list of archives could still be
+// Loads each archive's log position from the local replica of the meta group. Does nothing while
+// that replica is replaying its log after a restart, because the list of archives may be
 // incomplete.
 void Backups::load_archives() {
   const meta::State* const catalogue = parts_.placement.state();
@@ -468,10 +469,10 @@ void Backups::update_readers() {
     parts_.log.warning(
         "backup", {{"group", group.value()},
                    {"what", log_bytes_max_ == 0
-                                ? "the disk is nearly full, so log entries were dropped that a "
-                                  "backup or an archiver has not read"
+                                ? "the disk is nearly full, so log entries were dropped before a "
+                                  "backup or an archiver had read them"
                                 : "storage.backup_log_max is exceeded, so log entries were dropped "
-                                  "that a backup or an archiver has not read"}});
+                                  "before a backup or an archiver had read them"}});
   }
 }
 

@@ -11,8 +11,9 @@
 //   an archiver   stores its position in the catalogue (the meta group's state). So every node
 //                 retains the log for it, even across restarts and leader changes.
 //
-//   page of the log = entries, each: kind u8, stamp u64, payload bytes
-//   archive object  = complete until u64, last gap u64, an index varint for each group
+// Encodings:
+//   a page of log entries        for each entry: kind u8, timestamp u64, payload bytes
+//   an Archive in the catalogue  position.at u64, gap_at u64, a log index varint for each group
 #pragma once
 
 #include <cstdint>
@@ -42,7 +43,8 @@ class Backups {
     const node::Placement& placement;
     const Log& log;
   };
-  // A position in the logs of all groups. It covers every write that was acknowledged before `at`.
+  // One log index per group. The logs up to these indexes contain every write that was acknowledged
+  // before the time `at`.
   struct Position {
     Stamp at = {};
     std::vector<Index> indexes = {};  // by group, beginning with the meta group
@@ -77,9 +79,10 @@ class Backups {
   Backups(const Backups&) = delete;
   Backups& operator=(const Backups&) = delete;
 
-  // Finds the cluster's current log position. With `is_survivor`, it uses only this node's logs.
+  // Finds the current log index of every group. If `is_survivor` is set (the majority is lost), no
+  // other node is asked, and the result has the last index of each local log.
   void find_position(bool is_survivor, UniqueFunction<void(Result<Position>)> done);
-  // Reads from `node`, or from any suitable node if that is zero.
+  // Executes the request `read` on `node`. If `node` is zero, any suitable node is chosen.
   void read(const Read& read, NodeId node, Answered done);
   // Serves a read that another node has forwarded.
   [[nodiscard]] std::string answer(std::string_view question);
@@ -91,8 +94,9 @@ class Backups {
   // group's serialized state) that is being restored.
   void restore(GroupId group, const state::RestoreStep& step, uint8_t level, Done done);
 
-  // Releases the log entries that no backup or archiver still needs. If the retained entries exceed
-  // `log_bytes_max`, it drops unread entries too. Should be called several times a second.
+  // Stops retaining the log entries that all backups and archivers have read. To limit disk usage,
+  // unread entries are given up too if they exceed `log_bytes_max`. Call this several times a
+  // second.
   void poll(Instant now, uint64_t log_bytes_max);
 
   void collect(Metrics& metrics) const;
@@ -108,8 +112,8 @@ class Backups {
     Instant give_up_at;  // when to stop waiting for the new snapshot to start
     bool is_open = false;
     std::unique_ptr<wal::SnapshotReader> file = {};  // null if the log begins at index 1
-    // True while the log after the snapshot must be retained. A backup reads that log first, and
-    // the snapshot afterwards.
+    // True while the log entries that follow the snapshot must be retained. A backup reads those
+    // entries first, so this becomes false when the backup starts to read the snapshot file.
     bool needs_log = true;
   };
   struct Backup {

@@ -44,8 +44,8 @@ constexpr http::RouteText kText = {
     .summary =
         "List locks with their holders and waiters. Locks with the most waiters come first, and "
         "the others follow by name. If very many requests are waiting, only the oldest are "
-        "counted. held_p50_ms and held_p99_ms are recent hold times, over all locks that share the "
-        "name's prefix up to the last '/' or ':'.",
+        "used for this ranking. held_p50_ms and held_p99_ms are recent hold times, over all locks "
+        "that share the name's prefix up to the last '/' or ':'.",
     .parameters = kParameters,
     .answer_example =
         R"({"now_ms":1700000000000,"locks":2,"waits":1,"rows":[{"name":"a","mode":"exclusive",)"
@@ -228,7 +228,7 @@ Status BusyLocks::ask(const http::Request& request, const http::Responder& respo
   const GroupId group = locks_.group_of(question.domain);
   const NodeId leader =
       group.value() < status.groups.size() ? status.groups[group.value()].leader : NodeId();
-  const Status nobody(Code::kUnavailable, "the group of these locks has no leader now");
+  const Status nobody(Code::kUnavailable, "the lock domain's Raft group has no leader now");
   if (leader.none() || leader == status.node) {
     return nobody;
   }

@@ -2,8 +2,8 @@
 // ClusterView: combines the metrics that all nodes report (NodeSample) into the values that the
 // console shows.
 //
-// Each value is JSON and has a path, such as "nodes.3.lag" or "services.keys.rate". So a stream can
-// send all values once, and then only the changed ones.
+// Each value is JSON and has a path, such as "nodes.3.lag" or "services.keys.rate". So the server
+// can send all values to the browser once, and afterwards only those that have changed.
 #pragma once
 
 #include <array>
@@ -90,9 +90,9 @@ using Values = std::map<std::string, std::string>;
 
 class ClusterView {
  public:
-  // The console draws each node's Raft groups as a row of at most this many cells. With more
-  // groups, one cell covers several. It then shows their worst state, or what share of them the
-  // node leads.
+  // The console draws each node's Raft groups as a row of at most this many cells. If there are
+  // more groups than cells, each cell summarizes several groups. Such a cell shows the worst state
+  // among its groups, or the fraction of its groups that the node leads.
   static constexpr size_t kCellsMax = 120;
 
   void add_sample(NodeSample sample, Instant now);

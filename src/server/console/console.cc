@@ -18,11 +18,11 @@ namespace {
 constexpr Duration kSecond = Duration::seconds(1);
 constexpr Duration kAskAt = Duration::millis(100);
 constexpr Duration kPublishAt = Duration::millis(300);
-// The maximum number of events in one sample. The rest follow in the next ones.
+// The maximum number of events in one sample. Any further events are sent in later samples.
 constexpr size_t kEventsAtOnce = 100;
-// Every node normally fetches the metrics of every other node once a second. With more peers than
-// this, it only does so every kRarely seconds, unless its web console is open in a browser.
-// ClusterView keeps samples long enough to bridge that interval.
+// A node normally fetches the metrics of all its peers once a second. With more than
+// kPeersAskedOften peers, it fetches them only every kRarely seconds, unless its web console is
+// open in a browser. ClusterView keeps each sample long enough to last until the next fetch.
 constexpr size_t kPeersAskedOften = 16;
 constexpr int64_t kRarely = 3;
 

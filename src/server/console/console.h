@@ -5,7 +5,7 @@
 // the samples of all other nodes, and then publishes the combined view. So any node can serve the
 // page with the state and recent history of the cluster.
 //
-//   .000 sample    .100 ask    .300 publish: values, history, events
+//   at 0 ms: sample    at 100 ms: request samples    at 300 ms: publish values, history, events
 #pragma once
 
 #include <functional>
@@ -35,8 +35,8 @@ class Console {
           std::span<const verb::AnyApi> services);
 
   [[nodiscard]] const ClusterView& view() const { return view_; }
-  // Sets the handler for the requests that other nodes' RespTopology sends, such as the request for
-  // this node's part of CLIENT LIST (kAsksForClients).
+  // Sets the handler for requests from the Redis front end (RespTopology) of other nodes. For
+  // example, they ask for this node's part of CLIENT LIST (kAsksForClients).
   void set_redis(std::function<std::string(std::string_view)> redis) { redis_ = std::move(redis); }
   // Sets the handler for other nodes' requests for snapshots and log entries (kAsksForBackup).
   void set_backups(std::function<std::string(std::string_view)> backups) {

@@ -16,8 +16,9 @@ using Weight = Event::Weight;
 // A group is reported only if it has no leader for this long. That is enough for several elections,
 // so a normal failover is not reported as an outage.
 constexpr Duration kLeaderlessGrace = Duration::seconds(2);
-// The meta group's leader records an event when a node dies or returns. The other nodes assume
-// after this time that it has done so. Such changes are also ignored for this long after startup.
+// Only the meta group's leader records that a node went down or came back. Every other node
+// remembers the change for this long, in case it becomes that leader and must record the event. In
+// addition, a node records no such events for this long after its own startup.
 constexpr Duration kOthersRecord = Duration::seconds(5);
 constexpr Duration kBehind = Duration::seconds(1);
 

@@ -2,9 +2,9 @@
 // EventWatch: detects events by comparing the cluster's current status with its status a second
 // ago.
 //
-// Only one node records each event. A group's leader records the events of that group, and the meta
-// group's leader records events about nodes. But the node that died may be that very leader. So
-// every node remembers such events for a while, and records them if it becomes the leader.
+// Only one node records each event. A group's leader records the events of that group. The meta
+// group's leader records events about nodes, such as a node going down. That leader can itself go
+// down, so every node remembers node events for a while, and records them if it becomes the leader.
 //
 // The class is pure: it receives the current state and returns events.
 #pragma once
@@ -28,16 +28,15 @@ class EventWatch {
  public:
   // A Place identifies the state machine of one service in one group.
   using Place = std::pair<GroupId, state::ServiceId>;
-  // An incident is a problem that a service reports for an object, such as a deadlock. Totals has
-  // one number per Place, and the number changes whenever that Place's incidents change
-  // (verb/service_info.h).
+  // For each Place, a number that changes whenever its list of incidents changes. An incident is a
+  // problem that a service reports, such as a deadlock (verb/service_info.h).
   using Totals = std::map<Place, uint64_t>;
   struct StatusUpdate {
     const http::ClusterStatus& status;
     const std::map<NodeId, Duration>& lags;  // only nodes that are behind
     const Totals& incidents;                 // only for groups that this node leads
     // Lists the incidents, such as deadlocks, of one service in one group. This is expensive, so it
-    // is called only when their entry in Totals has changed.
+    // is called only when the Place's number in `incidents` has changed.
     UniqueFunction<std::vector<verb::Incident>(Place)> list_incidents;
     Instant now;
   };
@@ -48,8 +47,8 @@ class EventWatch {
   struct Node {
     std::string state;
     bool alive = true;  // as of the last change that was handled
-    // The time at which the node died or returned, if `alive` does not reflect that yet. Otherwise
-    // never().
+    // The time at which the observed node was first seen to be down, or up again. Reset to never()
+    // when `alive` is updated to the new state.
     Instant changed_at = Instant::never();
     Instant behind_since = Instant::never();
     bool is_behind = false;  // as of the previous update()
@@ -71,8 +70,8 @@ class EventWatch {
 
   Instant begun_ = Instant::never();
   std::map<GroupId, NodeId> leaders_;
-  // The time at which each leaderless group lost its leader. It is set to never() once the outage
-  // has been handled.
+  // The time at which each leaderless group lost its leader. After kLeaderlessGrace, the time is
+  // set to never(), so that the outage is reported only once.
   std::map<GroupId, Instant> leaderless_;
   std::map<NodeId, Node> nodes_;
   std::map<Place, Led> led_;

@@ -26,8 +26,6 @@
 
 namespace quorate::server {
 
-// Meter derives the request rate and latency of each service from the frontends' metrics.
-
 // Traffic says how a command or HTTP route is counted. Requests that concern the server itself,
 // such as PING, have no Traffic and are not counted.
 struct Traffic {
@@ -49,9 +47,10 @@ class RecentHistogram {
   std::deque<Histogram> totals_;
 };
 
+// Meter derives the request rate and latency of each service from the frontends' metrics.
 class Meter {
  public:
-  // Both must outlive the Meter.
+  // `metrics` and `router` must outlive the Meter.
   Meter(const Metrics& metrics, const http::Router& router) : metrics_(metrics), router_(router) {}
 
   // Must be called once a second. Returns requests and latency of each service.
@@ -136,7 +135,7 @@ class Sampler {
   };
   explicit Sampler(const Parts& parts);
 
-  // Takes a new sample. The Console adds the events.
+  // Takes a new sample. NodeSample::events is left for the Console to fill in.
   void collect();
   [[nodiscard]] const NodeSample& sample() const { return sample_; }
   [[nodiscard]] const EventWatch::Totals& incidents() const { return incidents_; }

@@ -16,8 +16,8 @@ void add(const verb::LiveView& live, LedGroups::Counts& sums) {
   }
 }
 
-// Returns every count of every service with the value zero, so that a node that leads no group
-// still reports all counts.
+// Returns the counters of all services, each set to zero. With these defaults, a node reports every
+// counter even if it leads no group.
 const std::map<state::ServiceId, LedGroups::Counts>& zeros() {
   static const std::map<state::ServiceId, LedGroups::Counts> kZeros = [] {
     std::map<state::ServiceId, LedGroups::Counts> zeros;

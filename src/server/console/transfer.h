@@ -13,8 +13,8 @@
 namespace quorate::server {
 
 [[nodiscard]] std::string encode_transfer(GroupId group, NodeId target);
-// Handles the forwarded request on the leader. The requesting node decodes the returned bytes with
-// read_transferred().
+// Runs on the leader, and handles a request for a leadership transfer that another node has
+// forwarded. That node decodes the returned bytes with read_transferred().
 [[nodiscard]] std::string answer_transfer(node::Node& node, std::string_view question);
 [[nodiscard]] Status read_transferred(std::string_view answer);
 

@@ -15,7 +15,7 @@
 
 namespace quorate::service::cache {
 
-// The store that holds the values of a region (a named cache), besides the memory of the nodes.
+// The backing store of a region (a named cache). The nodes cache that store's values in memory.
 enum class BackingKind : uint8_t {
   kKeyspace = 0,  // the keyspace of the same name
   kNone = 1,
@@ -96,8 +96,8 @@ struct Written {
   bool operator==(const Written&) const = default;
 };
 
-// The response to Load. If `found` is set, it has the value. If `load` is set, the caller must
-// fetch the value itself. If neither is set, another client is fetching it.
+// The response to Load. If `found` is set, `value` is the cached value. If `load` is set, the
+// caller must fetch the value itself. If neither is set, another client is fetching the value.
 struct Loaded {
   bool found = false;
   std::string_view value = {};

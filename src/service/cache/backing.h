@@ -2,11 +2,11 @@
 // Backing: the backing store of a cache region whose values are not in the Raft log, but in the
 // memory of their group's leader (their "home").
 //
-// The leader assigns an increasing fencing number to each access. Once the store has seen a number,
-// it rejects smaller ones for that key, so a delayed write cannot take effect after a newer read or
-// write. A store may track a single number for several keys, so an access to one key can cause a
-// rejection for another. A node whose access was rejected gets a new number and retries, provided
-// that it still holds its lock on the key (its claim).
+// The leader gives each load or save an increasing fencing number. The store rejects a number that
+// is smaller than one it has seen for the same key. So a delayed write cannot take effect after a
+// newer read or write. A store may track one number for several keys, which can cause needless
+// rejections. After a rejection, a node retries with a new number if it still holds its lock on the
+// key.
 #pragma once
 
 #include <cstdint>
@@ -44,7 +44,8 @@ class Backing {
   virtual ~Backing() = default;
   // Returns an error if the store is known to be unusable, without contacting it.
   [[nodiscard]] virtual Status ready(const Region& region) = 0;
-  // load() and save() fail with kPreconditionFailed if the store has seen a larger fencing number.
+  // load() and save() fail with kPreconditionFailed if the store has already seen a fencing number
+  // larger than `access.number`.
   virtual void load(const Access& access, Loaded done) = 0;
   // Removes the stored value if `value.found` is false.
   virtual void save(const Access& access, const Value& value, Saved done) = 0;
@@ -52,9 +53,9 @@ class Backing {
 
 // KeyspaceBacking: the backing store of a write-back region whose values go to a Quorate keyspace.
 //
-// The keyspace uses a fencing token to reject delayed saves from a previous group leader. The token
-// is the leader's Raft term, taken from the upper bits of the access's fencing number. The first
-// load under a new leader sends the new token to the keyspace.
+// The keyspace must reject delayed saves from a previous leader of the group. So the leader's Raft
+// term (the upper bits of Access::number) serves as a fencing token. The first load under a new
+// leader sends the new term to the keyspace, which rejects older terms from then on.
 
 class KeyspaceBacking final : public Backing {
  public:

@@ -175,9 +175,9 @@ uint64_t Caches::run(const Cas& verb, const Region& region, const CallOptions& o
   return 0;
 }
 
-// Runs one compare-and-swap per item. If any of them fails with an error, the whole call fails. If
-// other items were written, the outcome is reported as unknown, and the client may retry with its
-// idempotency key.
+// Runs one compare-and-swap per item. The batch is not atomic. If an item gets an error and no item
+// was written, the call returns that error. If an item gets an error but others were written, the
+// call reports an unknown outcome, and the client may retry with its idempotency key.
 uint64_t Caches::run(const CasMany& verb, const Region& region, const CallOptions& options,
                      Done<CasMany> done) {
   struct All {
@@ -248,8 +248,8 @@ struct Caches::Loading {
   HomeRegions::PlaceRef place = {};             // null if the value is in the log
 };
 
-// The region lookup is asynchronous, so it is left to the first load attempt. This function can
-// thus return the call's id immediately, and the client can use the id to cancel the call.
+// Starts a Load and immediately returns an id with which the client can cancel it. The region is
+// looked up later, in the first load attempt, because that lookup is asynchronous.
 uint64_t Caches::load(const Load& verb, const CallOptions& options, Done<Load> done) {
   if (waiters_.is_full()) {
     done(Result<Loaded>(
@@ -262,7 +262,7 @@ uint64_t Caches::load(const Load& verb, const CallOptions& options, Done<Load> d
               options.caller == nullptr ? nullptr : std::make_unique<Caller>(*options.caller),
               std::move(done)});
   // This node is not notified when another client stores the value, so a waiting load has to poll.
-  // `group` is passed only because waiters_.add() requires it.
+  // waiters_.add() requires a `group`, although the load expects no notification from that group.
   return waiters_.add({.group = keys_.group_of(verb.key),
                        .subject = std::string(verb.key),
                        .until = options.until,

@@ -5,15 +5,16 @@
 //   get, get_many --> kv::Api --> Reader --> this node's memory, or the leader of the key's group
 //   the others    --> kv::Api -------------> the log of the key's group
 //
-// Regions whose values are not written to the log at once (no backing store, a Redis server, or
-// write-back) go through HomeRegions instead.
+// The diagram does not apply to regions whose values are not written to the log at once.
+// HomeRegions serves those: regions without a backing store, regions backed by a Redis server, and
+// write-back regions.
 //
 //   caches.call(cache::Get{"sessions", "user-7"}, {.caller = caller},
 //               [](const Result<cache::Entry>& entry, const Origin& origin) { ... });
 //
-// Like any Api, it calls `done` exactly once, possibly before call() returns, and the views in a
-// response are valid while it runs. Everything runs on the loop of the Proposer, which must outlive
-// this object.
+// As in any Api, `done` is called exactly once, possibly before call() returns. The views in a
+// response are valid only while `done` runs. Everything runs on the loop of the Proposer, which
+// must outlive this object.
 #pragma once
 
 #include <algorithm>
@@ -86,7 +87,8 @@ class Caches;
 
 // Lists the cache's commands and queries for the code that generates routes and commands. Other
 // services declare this list in their state machine. The cache has no such machine, because its
-// requests are never logged; log entries with ServiceId::kCache belong to coherence::State.
+// requests reach the log only as key-value commands. Log entries with ServiceId::kCache belong to
+// coherence::State.
 struct Verbs {
   using Command = cache::Command;
   using Query = cache::Query;
@@ -120,7 +122,7 @@ class Caches final : public AnyCalls {
     homes_.set_front(front);
     savings_.set_front(front);
   }
-  // Sets the backing store for regions of this kind. It must outlive this object.
+  // Sets the backing store for regions of this kind. `backing` must outlive this object.
   void set_backing(BackingKind kind, Backing& backing) { homes_.set_backing(kind, backing); }
 
   template <class V, class F>
@@ -214,12 +216,12 @@ class Caches final : public AnyCalls {
   template <class V, class F>
   uint64_t look_up(Checked<V> checked, const CallOptions& options, F done) {
     const V& verb = *checked;
-    static_assert(!Waiting<V>, "a client could not give up the wait while the region is looked up");
+    static_assert(!Waiting<V>, "V must not block: a call cannot be cancelled during region lookup");
     if (const Region* const here = regions_.find_here(verb.region)) {
       return serve(verb, Region(*here), options, heeded<V>(*here, std::move(done)));
     }
-    // The lookup is asynchronous, and `caller` is valid only until this function returns, so copy
-    // it.
+    // Copy the Caller: the original is valid only until this function returns, and the region
+    // lookup may finish later.
     auto caller = options.caller == nullptr ? nullptr : std::make_unique<Caller>(*options.caller);
     regions_.find(verb.region, [this, kept = OwnedVerb<V>(verb), options = CallOptions(options),
                                 caller = std::move(caller), done = std::move(done)](

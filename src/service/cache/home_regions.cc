@@ -26,8 +26,8 @@ constexpr int kOvertakenMax = 10;
 bool is_late(const Status& status, int overtaken) {
   return status.code() == Code::kPreconditionFailed && overtaken < kOvertakenMax;
 }
-// If the backing store has rejected a load because its fencing number was too old, returns
-// kUnavailable instead. A load changes nothing, so the client can safely retry.
+// Returns the status that the client gets for a load. If the backing store has rejected the fencing
+// number as too old, the status becomes kUnavailable, because a load is always safe to retry.
 Status outcome_of_load(const Status& status) {
   return status.code() == Code::kPreconditionFailed ? recoded(status, Code::kUnavailable) : status;
 }
@@ -54,7 +54,8 @@ void HomeRegions::ask(const PlaceRef& place, HomeRequest request, Done done) {
   request.key = place->key;
   request.room = {settings.entries_max, settings.bytes_max, settings.eviction};
   if (keys_.proposer().active_level() == 0) {
-    // Omit the age, because the leader may run an older version that cannot decode it.
+    // The leader may run an older release that cannot decode `age` (the time since the write's
+    // first attempt), so omit that field.
     request.once.age = {};
   }
   std::string body;
@@ -115,8 +116,8 @@ void HomeRegions::load(const PlaceRef& place, int overtaken, Done done) {
           return;
         }
         const uint64_t claim = answer.number;
-        // The key was deleted, but the backing store may still have the old value, so it must not
-        // be read.
+        // The leader knows that the key was deleted. Do not read the backing store, which may still
+        // have the old value.
         if (answer.state == Known::kAbsent) {
           release(place, claim);
           done(status, {.state = Known::kAbsent}, origin);
@@ -153,9 +154,9 @@ void HomeRegions::load(const PlaceRef& place, int overtaken, Done done) {
 }
 
 // Caches a value at the group leader after it was read from or written to the backing store, and
-// releases this node's lock (`claim`) on the key. If the leader rejects the value, the call still
-// succeeds, because readers will find the value in the store. The call fails only if the region's
-// settings have changed, because readers may then use a different store.
+// releases this node's lock (`claim`) on the key. A failure to cache the value is normally reported
+// as success, because readers will find the value in the store. The exception is a failure due to
+// changed region settings, because readers may now use a different store.
 void HomeRegions::keep(const PlaceRef& place, const Write& write, uint64_t claim, Done done) {
   ask(place,
       {.verb = Step::kPut,
@@ -191,11 +192,12 @@ void HomeRegions::write(const PlaceRef& place, const Write& write, Done done) {
   } else if (has_store && settings.write_back == Duration()) {
     save(place, write, std::move(done));
   } else if (has_store && write.removes) {
-    // Read the key first. If it is not cached, only the backing store knows whether it has a value.
+    // Read the key to find out whether there is a value to delete. If the key is not cached, only
+    // the backing store knows that.
     get(place, [this, place, write = write, done = std::move(done)](
                    const Status& status, const HomeAnswer& found, const Origin& origin) mutable {
-      // A retry goes to the leader even if the key has no value now, because the first attempt may
-      // have removed the value.
+      // If the key has no value, there is nothing to delete. A retry (nonzero `age`) still goes to
+      // the leader, which knows whether the first attempt deleted a value.
       if (!status.ok() || (found.state != Known::kValue && write.once.age == Duration())) {
         done(status, {.is_done = status.ok()}, origin);
       } else {
@@ -234,7 +236,7 @@ void HomeRegions::create(const PlaceRef& place, const Write& write, Done done) {
         write.condition = HomeRequest::Condition::kNumber;
         write.number = answer.number;
         write.value = value;
-        // The key was deleted, so there is no need to ask the store.
+        // If the leader knows that the key was deleted, the backing store need not be checked.
         if (answer.state == Known::kAbsent) {
           this->write(place, write, std::move(done));
         } else {
@@ -317,9 +319,9 @@ void HomeRegions::save_claimed(const PlaceRef& place, const Write& write, uint64
                  ++write.overtaken;
                  return save_again(place, write, claim, std::move(done));
                }
-               // After kUnavailable the backing store is unchanged, so the leader restores its
-               // cached value. After any other outcome, the leader drops the key, and the next read
-               // loads it from the store.
+               // Unlock the key after a delete or a failed write. kUnavailable means that the store
+               // is unchanged, so the leader restores its cached value. In all other cases the
+               // leader drops the cached key, and the next read loads it from the store.
                const bool is_unchanged = status.code() == Code::kUnavailable;
                end_claim(place, is_unchanged ? Step::kRestore : Step::kRemove, claim,
                          status.ok() ? write.once : coherence::WriteId());

@@ -3,10 +3,12 @@
 // value lives in the memory of its group's leader (its "home"), and possibly in a backing store
 // (backing.h).
 //
-//   read    memory of this node --> home --> the store, by one node at a time for each key
-//   write   without a store                  home
-//           write-through    claim the key at the home --> store --> home
-//           write-back       home; the home's node saves it later (savings.h)
+// A read tries this node's memory, then the home, then the store. Only one node at a time loads a
+// given key from the store. The steps of a write depend on the region:
+//
+//   no store        write to the home
+//   write-through   claim the key at the home, write to the store, then write to the home
+//   write-back      write to the home, which saves the value to the store later (savings.h)
 //
 // Everything runs on one loop. The kv::Api, the Front and the backings must outlive this object.
 #pragma once
@@ -72,7 +74,8 @@ class HomeRegions {
   };
   // Writes or removes a value. `is_done` in the response says whether the condition held.
   void write(const PlaceRef& place, const Write& write, Done done);
-  // Asks for the exclusive right to load a missing value. It is denied while another client has it.
+  // Requests the exclusive right to load a missing value. The request is denied while another
+  // client holds that right.
   void claim(const PlaceRef& place, Duration lease, Done done);
   void release(const PlaceRef& place, uint64_t claim);
   // Makes every group leader drop the cached values whose keys begin with `request.key`. One

@@ -10,8 +10,8 @@ namespace {
 
 using Stage = coherence::Place::Stage;
 
-// How long close() waits for unsaved values to be saved. It is shorter than a client's timeout, so
-// that the client learns the reason for a failure.
+// How long close() waits for a write-back cache to save its values to the backing store. This is
+// shorter than a client's timeout, so that the client learns the reason for a failure.
 constexpr Duration kDrainTimeout = Duration::seconds(3);
 
 }  // namespace
@@ -40,8 +40,8 @@ void Moves::drain(const Region& region, bool force, Done done) {
           return;
         }
         // Two errors count as success. "Misrouted" means that another node has already drained all
-        // groups and closed this one. kPreconditionFailed means that leader leases are turned off,
-        // so the leader keeps no values in memory.
+        // groups and closed the region in the group that responded. kPreconditionFailed means that
+        // leader leases are turned off, so the leader keeps no values in memory.
         if (status.ok() || is_misrouted(status) || status.code() == Code::kPreconditionFailed) {
           return tell_groups(region, Stage::kClosed, std::move(done));
         }

@@ -1,10 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-// Moves: switches a cache region between storing its values in the Raft log and storing them in the
-// memory of the group leaders (the "homes"). Each group logs the current stage (coherence/state.h).
-// open() switches to memory, and close() switches back to the log:
+// Moves: changes where a cache region stores its values. open() switches from the Raft log to the
+// memory of the group leaders, and close() switches back. Each group logs whether the region is
+// open, closing or closed (coherence/state.h). close() has three steps:
 //
-//   open    every group: open
-//   close   every group: closing --> every home: save, then forget --> every group: closed
+//   1. Every group marks the region as closing.
+//   2. Every leader saves its unsaved values to the backing store, and drops its values.
+//   3. Every group marks the region as closed.
 //
 // A group rejects any request that assumes the wrong location. So a node with stale settings cannot
 // read an old value, or write a value that readers would never see. Every step is idempotent, and
@@ -32,8 +33,8 @@ class Moves {
   Moves& operator=(const Moves&) = delete;
 
   void open(const Region& region, Done done);
-  // Saves the region's write-back values, and then tells all groups that its values are no longer
-  // kept in the leaders' memory. With `force`, unsaved values are discarded.
+  // Switches the region from the leaders' memory back to the Raft log. It first waits for pending
+  // write-back values to reach the backing store. With `force`, those values are discarded.
   void close(const Region& region, bool force, Done done);
 
  private:

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Reader: a Proposer that sends linearizable reads of single keys through this node's cache, and
-// everything else to the cluster. An API that is built on it uses the cache without knowing of it:
+// everything else to the cluster. An API that sends its requests through a Reader needs no caching
+// code of its own:
 //
 //   kv::Api --Get--> Reader --> coherence::Front      from memory, or the group's leader
 //           --rest-> Reader --> Proposer              unchanged
@@ -25,8 +26,8 @@ namespace quorate::service::cache {
 // ManyReads: runs the reads of a multi-key call, with only a few in flight at a time.
 //
 // A small request could need a huge amount of memory, for example by listing the key of an 8 MiB
-// value ten thousand times. So no further read starts once the results exceed the size limit of a
-// response, or once a read has failed.
+// value ten thousand times. So no further read starts once the results exceed
+// limits::kRequestBytesMax, or once a read has failed.
 
 class ManyReads {
  public:
@@ -52,12 +53,13 @@ class ManyReads {
   }
 
  protected:
-  // Starts read number `at`. The subclass must call ended() when it completes.
+  // Starts read number `at`. The subclass must call ended() when that read completes.
   virtual void start(size_t at) = 0;
   // Called once, after the last read has completed.
   virtual void finish(const Status& failure) = 0;
 
-  // Accounts for one result. Returns false if the call has failed or exceeds the size limit.
+  // Records the status and size of one read. Returns false if any read has failed so far, or if the
+  // results together exceed the size limit.
   [[nodiscard]] bool add_result(const Status& status, size_t bytes) {
     bytes_ += bytes;
     if (failure_.ok()) {

@@ -45,9 +45,9 @@ bool is_same_server(std::string_view left, std::string_view right) {
          (one->host == other->host && one->port == other->port && one->database == other->database);
 }
 
-// Validates a change of settings. The backing store of an existing region must not change. An
-// update keeps the id of the settings, and groups compare only that id, so they could not detect a
-// node that still uses the old store.
+// Validates a change of settings. The backing store of an existing region must not change, because
+// a node could keep using the old store unnoticed. Data groups detect that a node's settings are
+// stale only by the settings' id, which stays the same in an update.
 Status check_backing(const Configure& wishes, const Settings& before, bool is_new) {
   if (before.is_leaving) {
     return Status(Code::kPreconditionFailed,
@@ -60,8 +60,8 @@ Status check_backing(const Configure& wishes, const Settings& before, bool is_ne
                      !is_same_server(wishes.redis.value_or(before.redis), before.redis);
   if (!is_new && moves) {
     return Status(Code::kPreconditionFailed,
-                  "the backing of a region cannot change, and neither can its server or whether it "
-                  "uses write_back: drop its settings first");
+                  "cannot change a region's backing store or Redis server, or turn write_back on "
+                  "or off: drop its settings first");
   }
   if (backing == BackingKind::kNone && write_back != Duration()) {
     return Status(Code::kInvalidArgument, "'write_back' needs a backing store");
@@ -163,8 +163,9 @@ void Regions::find(std::string_view name, Found found) {
     if (!status.ok()) {
       return found(status, {});
     }
-    // The local replica of the meta group may lag. So ask the meta group's leader if the local
-    // settings of the region are missing, are being removed, or were rejected by a group as stale.
+    // The local replica of the meta group may lag, so ask its leader when in doubt. The local
+    // settings are used only if they exist, are not being removed, and have not been rejected as
+    // stale by a data group.
     const Region region = here(text, keyspace);
     if (region.object != 0 && !region.settings.is_leaving && !doubted_.contains(keyspace)) {
       keep(region);
@@ -358,8 +359,9 @@ void Regions::drop(const Drop& verb, Configured done) {
   });
 }
 
-// Deletes the settings of a region. REQUIRES: the region's values are in the log, or the settings
-// are already marked with `is_leaving`.
+// Deletes the settings of a region. Some regions keep their values in the memory of the group
+// leaders (epoch() is not 0). For such a region, the caller must first store `is_leaving` in the
+// settings.
 void Regions::remove(const Region& region, bool force, Configured done) {
   auto forget = [this, region, done = std::move(done)](const Status& closed) mutable {
     if (!closed.ok()) {

@@ -67,8 +67,9 @@ struct Region {
   uint64_t birth = 0;   // creation time of its settings, in microseconds
   uint64_t object = 0;  // the id of its settings in the catalogue; never reused
 
-  // Returns the id of the settings, or zero if the region's values are in the log. Each request
-  // carries this number, so that the group can detect a sender with stale settings.
+  // Returns the id of the settings. Each request carries this id, so that the group can detect a
+  // sender with stale settings. Returns zero for a region whose writes go directly through the Raft
+  // log.
   [[nodiscard]] uint64_t epoch() const { return settings.is_at_home() ? object : 0; }
   [[nodiscard]] Routing routing() const { return {ServiceId::kCache, keyspace.value(), epoch()}; }
 };
@@ -87,14 +88,14 @@ class Regions {
   Regions(const Regions&) = delete;
   Regions& operator=(const Regions&) = delete;
 
-  // Sets this node's cache, to which the size limits of each region are passed.
+  // Sets this node's in-memory cache. Regions passes the size limits of each region to that cache.
   void set_front(coherence::Front& front) { front_ = &front; }
 
-  // Calls `found` with the region, at once if it is already known, or with kNotFound if there is no
-  // such keyspace.
+  // Looks up a region and passes it to `found`. The status is kNotFound if no keyspace has this
+  // name. If this node already knows the region, `found` runs before find() returns.
   void find(std::string_view name, Found found);
-  // Returns the region if this node has cached the settings for it. Otherwise returns null, and
-  // the caller must use the asynchronous find().
+  // Returns the region if its settings are available on this node. If the result is null, the
+  // caller must use the asynchronous find().
   [[nodiscard]] const Region* find_here(std::string_view name);
   // Finds the region with settings that are at least as new as `epoch` (see Region::epoch()).
   // Unlike find(), it also returns settings that are being removed.
@@ -108,11 +109,11 @@ class Regions {
     }
   }
 
-  // The current time on the clock that this node uses for timestamps.
+  // Returns the current time, as reported by a local read of the meta group.
   [[nodiscard]] Stamp now() const { return catalogue().now; }
 
-  // Creates or changes the region's settings. If its keyspace does not exist, it is created with a
-  // partition in each group.
+  // Creates or changes the region's settings. Also creates the region's keyspace if that is
+  // missing, with one partition in each group.
   void configure(const Configure& verb, Configured done);
   // Returns the regions that have settings. The page is valid while `listed` runs.
   using Listed = UniqueFunction<void(const Result<SettingsPage>&, const Origin&)>;
@@ -135,7 +136,8 @@ class Regions {
   void keep(const Region& region);
   using Wishes = std::shared_ptr<const OwnedVerb<Configure>>;
   void change(const Wishes& wishes, kv::KeyspaceId keyspace, Configured done);
-  // Replaces the settings of `before`, unless they have changed since (compare-and-swap).
+  // Stores `settings` if the region's current settings are still those in `before`
+  // (compare-and-swap).
   void write(const Region& before, const Settings& settings, Found written);
   void remove(const Region& region, bool force, Configured done);
 

@@ -106,9 +106,9 @@ void Savings::note(const Unsaved& write, const Status& status) {
   front_->store().saved(write, is_refused ? Saving::kRefused : Saving::kFailed, status.message());
 }
 
-// Saves a value that was still dirty when this node lost the leadership of its group. There is only
-// one cache lease period to do so. After that, the new leader may access the backing store. The
-// store then rejects this node's older fencing number, and the value is lost.
+// Writes a value to the backing store that was still unsaved when this node lost the group's
+// leadership. The new leader waits for one cache lease period before it accesses the store. After
+// such an access, the store rejects this node's older fencing number, and the value is lost.
 void Savings::save_orphan(const Unsaved& write, int tries_left) {
   regions_.find_since(
       write.region_name, write.epoch,
@@ -133,8 +133,9 @@ void Savings::save_orphan(const Unsaved& write, int tries_left) {
 }
 
 void Savings::save(const Region& region, const Unsaved& write, Backing::Saved done) {
-  // The write was made under earlier settings of the region, and must not reach the current store.
-  // This happens only on a leader that has been deposed and has not noticed yet.
+  // Reject the write if the region's settings have changed since it was made, because it may be
+  // meant for another backing store. This only happens on a leader that has not yet noticed that it
+  // was deposed.
   if (write.epoch != region.epoch()) {
     return done(Status(Reason::kSettingsChanged), false);
   }

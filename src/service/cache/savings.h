@@ -25,7 +25,7 @@ class Savings final : public Polled {
   Savings& operator=(const Savings&) = delete;
 
   void set_front(coherence::Front& front);
-  // Saves everything without delay from now on, because the node is about to stop.
+  // Called when the node is about to stop. From then on, dirty values are saved without delay.
   void hurry();
   [[nodiscard]] bool is_done() const {
     return front_ == nullptr || (in_flight_.empty() && !front_->store().has_unsaved());

@@ -203,14 +203,13 @@ struct Load {
   static constexpr Verb kVerb = {
       .name = "load",
       .text =
-          "Return the value. On a miss, return a load token, with which only the caller may store "
+          "Return the value. On a miss, return a load token: the exclusive right to store "
           "a value. Other callers wait until the value is stored or the token's lease has expired.",
       .http = "POST /v1/caches/{region}/load"};
-  static constexpr Rule kLease = {
-      .min = 1,
-      .max = limits::kSessionTtlMillisMax,
-      .text = "How long the caller has to store a value (default: 10s).",
-      .example = R"("10s")"};
+  static constexpr Rule kLease = {.min = 1,
+                                  .max = limits::kSessionTtlMillisMax,
+                                  .text = "Time limit for storing the loaded value (default: 10s).",
+                                  .example = R"("10s")"};
   std::string_view region = {};
   std::string_view key = {};
   Duration lease = Duration::seconds(10);
@@ -238,7 +237,7 @@ struct Store {
       .reply = "ok",
       .said = "stored"};
   static constexpr Rule kLoad = {
-      .min = 1, .text = "The load token that load returned.", .example = "17"};
+      .min = 1, .text = "The token from the 'load' response.", .example = "17"};
   std::string_view region = {};
   std::string_view key = {};
   std::string_view value = {};
@@ -323,9 +322,9 @@ inline constexpr Rule kOwnRegion = {.min = 1,
                                     .example = R"("sessions")",
                                     .resource = Resource::kName};
 
-// Region settings are sensitive: they decide where the values of a whole keyspace come from, and
-// can make nodes connect to other servers. Changing them therefore requires an admin right that is
-// not restricted to a name prefix. Only such a right matches the empty name that is checked here.
+// Requires the admin right for all regions. It checks the empty name, which only a right without a
+// name prefix matches. Region settings need this protection because they decide where a whole
+// keyspace's values come from, and can make nodes connect to other servers.
 inline void need_all_regions(auto& needs) { needs.name(rights::kAdmin, ""); }
 
 struct Configure {
@@ -355,7 +354,7 @@ struct Configure {
       .example = R"("10m")"};
   static constexpr Rule kBacking = {
       .text =
-          "Where the values are stored: keyspace (in the log), none (only in the memory of the "
+          "Where the values are stored: keyspace (replicated), none (only in the memory of the "
           "nodes), or redis. Cannot change once the region has settings.",
       .example = R"("redis")"};
   static constexpr Rule kRedis = {

@@ -413,10 +413,10 @@ struct Usage {  // the result of the query Stats
 
 // ---- the wait-for graph, as groups send it to the deadlock detector (detector.h)
 
-// Blocker: an owner that prevents a waiter from getting a lock. If `count` is 0, the blocker holds
-// the lock or is ahead in its queue, and the waiter cannot continue until the blocker is gone.
-// Otherwise the blocker holds `count` permits of a semaphore, and the waiter can continue as soon
-// as enough permits are free, no matter who releases them.
+// Blocker: an owner that prevents a waiter from getting a lock. If `count` is 0, the waiter depends
+// on this particular owner, which holds the lock or is queued ahead of the waiter. If `count` is
+// positive, the blocker holds that many permits of a semaphore. The waiter then only needs enough
+// free permits, no matter who releases them.
 struct Blocker {
   std::string_view owner = {};
   uint64_t count = 0;  // semaphore permits that the blocker holds
@@ -452,7 +452,7 @@ struct WaitEdges {
     io("items", self.items);
   }
   bool operator==(const WaitEdges&) const = default;
-  // Returns the size of this wait in graph edges, for the limit kLockGraphEdgesMax.
+  // Returns how much this wait counts towards kLockGraphEdgesMax: one, plus one per blocker.
   [[nodiscard]] size_t size() const {
     size_t sum = 1;
     for (const Item& item : items) {

@@ -11,7 +11,8 @@
 namespace quorate::service::lock {
 namespace {
 
-// The minimum interval between queries to the leader of a group that has no local replica.
+// If this node has no replica of a group, it polls the group's leader for the outcome of waits.
+// This is the minimum interval between two polls.
 constexpr Duration kWaitAskPause = Duration::millis(20);
 // The interval of a periodic check of all waiting calls. It catches calls that are overdue, and
 // outcomes that were missed because the local replica was replaced or a notification was lost.
@@ -69,8 +70,8 @@ uint64_t Api::wait(const Acquire& acquire, const CallOptions& options, WaitDone 
   waiting->owner = acquire.who.owner;
   waiting->done = std::move(done);
   waiting->timeout = options.timeout + acquire.wait;
-  // Remember what to release if the client disconnects after the grant. A call with an idempotency
-  // key must keep its locks, because a retry would get the stored result "granted".
+  // Remember the requested locks, to release them if the client disconnects. Skip this for a call
+  // with an idempotency key: its retry would get the stored result "granted" for a released lock.
   if (options.key.none()) {
     for (const Acquire::Item& item : acquire.items) {
       waiting->takes.emplace(item.name, std::max<uint64_t>(item.permits, 1));
@@ -141,8 +142,9 @@ void Api::give_up(uint64_t wait) {
   }
 }
 
-// Undoes an acquire whose client disconnected before the group responded. If the response is an
-// error, the outcome may be unknown, and a granted lock stays held until the owner's lease expires.
+// Undoes an acquire whose client disconnected before the group responded. Does nothing if the
+// response is an error. If the lock was granted despite the error, it stays held until the owner's
+// lease expires.
 void Api::leave(const Kept& waiting, const Result<Acquired>& answer) {
   if (!answer.ok()) {
     return;
@@ -155,8 +157,9 @@ void Api::leave(const Kept& waiting, const Result<Acquired>& answer) {
   }
 }
 
-// Cancels an abandoned wait, unless a retry with the same idempotency key is waiting on the same
-// ticket. If the cancel comes too late, the lock may have been granted and must be released.
+// Cancels a wait whose client has given up. Does nothing if a retry with the same idempotency key
+// still uses that wait (identified by its ticket). If the lock was granted before the Cancel
+// command arrived, leave_ended() handles the release.
 void Api::cancel(const Kept& waiting) {
   if (groups_[group_of(waiting->domain)].ids.contains(waiting->ticket)) {
     return;
@@ -182,9 +185,10 @@ void Api::leave_ended(const Kept& waiting) {
        });
 }
 
-// Releasing a lock requires its fencing token, so the owner's locks are queried first. The token is
-// not always `granted`: a lock that was acquired re-entrantly keeps its older token. A token larger
-// than `granted` belongs to a later acquire, so that lock is not released.
+// Releases the locks that an abandoned acquire has obtained. `granted` is that acquire's fencing
+// token. Each release needs the lock's own token, which is older than `granted` if the owner
+// already held the lock. So the function first queries the owner's locks. A lock with a token
+// larger than `granted` belongs to a later acquire, and is not released.
 void Api::give_back(const Kept& waiting, Token granted, std::string_view after) {
   if (waiting->takes.empty()) {
     return;

@@ -8,7 +8,8 @@
 // A wait ends with a grant or with one of these errors:
 //
 //   timeout               the lock did not become free in time
-//   lease_lost            the owner ended, or a lock that it held and waited for was broken
+//   lease_lost            the owner no longer exists (for example, its lease expired), or it was
+//                         waiting for a lock that it already held, and that lock was force-released
 //   precondition_failed   the wait was cancelled
 //   deadlock              the message describes the cycle
 //   unknown_outcome       the group did not respond within the wait time plus the call's timeout
@@ -45,10 +46,11 @@ class Api final : public verb::Api<State>, private AppliedListener {
   template <class V>
   uint64_t call(const V& verb, const CallOptions& options, DoneOf<V> done);
 
-  // Cancels a wait whose client has disconnected. If the locks were granted but the client was not
-  // told yet, they are released; locks that the owner held before are kept. If the acquire can be
-  // retried (it has an idempotency key or a session), the grant is kept for the retry. A granted
-  // upgrade is kept as well; see docs/decisions/locks.md.
+  // Cancels a wait whose client has disconnected. If the wait has just been granted, the newly
+  // granted locks are released, but not those that the owner held before. Two kinds of grants are
+  // not undone:
+  // - An acquire with an idempotency key or a session, because the client may retry it.
+  // - An upgrade from shared to exclusive (see docs/decisions/locks.md).
   void give_up(uint64_t wait) override;
   void poll(Instant now) override;
   [[nodiscard]] Instant next_poll() const override;
@@ -74,9 +76,9 @@ class Api final : public verb::Api<State>, private AppliedListener {
     // Log index at which the request was queued. A replica that has not applied this index yet
     // knows nothing about the wait.
     Index index = {};
-    // For each lock name, how many holds or permits to release if the client disconnects after the
-    // grant. Empty if the call has an idempotency key, because a retry must find the locks still
-    // held.
+    // The number of holds or permits that this call acquires, by lock name. They are released if
+    // the client disconnects before it learns of the grant. Empty if the call has an idempotency
+    // key, because a retry must find the locks still held.
     std::map<std::string, uint64_t, std::less<>> takes;
     Duration timeout = {};  // wait time plus call timeout
     // The call fails after this time. The first periodic check sets it to now + `timeout`.
@@ -151,8 +153,8 @@ class Api final : public verb::Api<State>, private AppliedListener {
   std::map<GroupId, GroupWaits> groups_;
   std::map<GroupId, Beats> beats_;
   std::shared_ptr<bool> alive_ = std::make_shared<bool>(true);
-  // The id of the newest wait. It is zero until the first wait, which also registers the
-  // AppliedListener.
+  // The id of the newest wait. Zero means that no wait has started yet, and so this object has not
+  // yet registered itself as an AppliedListener.
   uint64_t last_id_ = 0;
   Instant now_ = {};       // time of the last poll
   Instant check_at_ = {};  // time of the next periodic check of all waits

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// The in-memory objects of the lock machine: owners, and locks with their holders and waiters.
+// The in-memory objects of the lock machine: owners, and locks with their holders and waiters. A
+// wait is an owner's blocked request, and has one item for each requested lock.
 //
 // Only owners are stored: one record for each owner, including its wait, and one for each lock that
 // it holds (record.h). The Lock objects are derived from these records, so an unused lock takes no
@@ -77,8 +78,8 @@ struct Wait {
   WaitState state = WaitState::kNone;
   bool is_upgrade = false;
   Ticket ticket = {};  // ticket of the most recent request
-  // The sequence number (ticket) of the request that began this wait. The queue is sorted by it, so
-  // a client that repeats its request keeps its position.
+  // The sequence number (ticket) of the request that began this wait. A lock's queue is sorted by
+  // this number, so a client that repeats its request keeps its position.
   Ticket place = {};
   Token token = {};
   Stamp since = {};

@@ -74,13 +74,13 @@ inline constexpr uint64_t kLeasePresetMillis = 30'000;
 inline constexpr Rule kOwnerLease = {
     .min = limits::kSessionTtlMillisMin,
     .max = limits::kSessionTtlMillisMax,
-    .text = "Lease of the owner: it expires after this time without a renewal (default: 30s).",
+    .text = "The owner expires if it is not renewed within this time (default: 30s).",
     .example = R"("30s")",
     .preset = kLeasePresetMillis};
 inline constexpr Rule kLeaseIfMade = {.min = limits::kSessionTtlMillisMin,
                                       .max = limits::kSessionTtlMillisMax,
                                       .text =
-                                          "Lease of the owner, if this request creates the owner "
+                                          "If the owner does not exist, create it with this lease "
                                           "(default: 30s). With 0, the owner must already exist.",
                                       .example = R"("30s")",
                                       .or_zero = true,
@@ -162,7 +162,7 @@ struct Close {
 struct Cancel {
   using Answer = lock::Cancelled;
   static constexpr Verb kVerb = {.name = "cancel",
-                                 .text = "Cancel the wait of an owner.",
+                                 .text = "Cancel an owner's pending lock request.",
                                  .rights = rights::kWrite,
                                  .http = "POST /v1/lock-owners/{owner...}/cancel",
                                  .reply = "cancelled",
@@ -217,7 +217,7 @@ struct Acquire {
                                    .since = 1};
   struct Item {
     static constexpr Rule kMode = {
-        .text = "exclusive (default), shared, or permits of a semaphore.",
+        .text = "exclusive (default), shared, or permits (for a semaphore).",
         .example = R"("exclusive")"};
     static constexpr Rule kPermits = {.text = "Number of semaphore permits to take (default: 1).",
                                       .word = "count"};
@@ -259,9 +259,9 @@ struct Acquire {
   // shorten it.
   Duration lease = {};
   bool background = false;
-  // Set by a client that repeats its request after a lost connection: the ticket of its earlier
-  // wait. If that wait has been granted meanwhile, the grant is reported. Without the ticket, the
-  // owner would acquire the lock a second time.
+  // Lets a client resume waiting after a lost connection: this is the number (Ticket) that its
+  // queued request was given. If the lock has been granted meanwhile, the response reports that
+  // grant. Without the ticket, the repeated request would acquire the lock a second time.
   Ticket ticket = {};
   static constexpr void fields(auto& self, auto& io) {
     io("", self.who);

@@ -86,8 +86,8 @@ bool Knot::is_served(const KnotWait& wait, const std::set<std::string>& stuck) {
   });
 }
 
-// Starts with all waiting owners marked as stuck, then frees those that can continue until it
-// reaches a fixed point.
+// Finds the deadlocked owners by elimination. Starts with the set of all waiting owners, and
+// removes owners that can make progress until the set no longer changes.
 std::set<std::string> Knot::stuck() const {
   std::map<std::string_view, size_t> left;  // per owner: how many of its waits are still blocked
   std::set<std::string> stuck;
@@ -128,7 +128,7 @@ std::vector<std::pair<std::string_view, Knot::Link>> Knot::links_of(
   return links;
 }
 
-// A breadth-first search over the deadlocked owners.
+// Finds the shortest cycle through `owner`, by a breadth-first search over the deadlocked owners.
 std::vector<Knot::Link> Knot::cycle_through(std::string_view owner,
                                             const std::set<std::string>& stuck) const {
   const std::string start(owner);
@@ -168,7 +168,7 @@ Knot Knot::both(const Knot& other) const {
   return both;
 }
 
-// If two waits began at the same time, domain, ticket and owner break the tie, so that the
+// Returns the youngest wait of the cycle. Ties are broken by domain, ticket and owner, so that the
 // detectors of all nodes choose the same victim.
 const KnotWait& victim_of(const std::vector<Knot::Link>& cycle) {
   ASSERT(!cycle.empty());
@@ -199,9 +199,9 @@ namespace {
 // The maximum number of waits that one deadlock search starts from. Further waits are left for the
 // next search.
 constexpr size_t kOriginsMax = 256;
-// The maximum number of owners whose waits one search looks up. To confirm a deadlock, the search
-// sends a single query for these owners plus up to kOriginsMax starting owners, and a query may
-// list at most kLockGraphOwnersMax.
+// The maximum number of owners whose waits one search looks up. The query that confirms a deadlock
+// lists all these owners, plus up to kOriginsMax owners from which the search started. The total
+// must not exceed the limit for one query, kLockGraphOwnersMax.
 constexpr size_t kAskedMax = limits::kLockGraphOwnersMax - kOriginsMax;
 // The maximum number of query rounds between two polls. If this node leads all groups, queries
 // complete synchronously, and following a long chain of waiters would block the event loop.
@@ -264,8 +264,8 @@ Instant Detector::next_poll() const {
   return std::max(next, now_ + kDetectorStep);
 }
 
-// It is safe to start a deadlock search from stale local data, because the search reads all waits
-// of a cycle again before it aborts one.
+// It is safe to start a deadlock search from stale local data. Before the search aborts a wait, it
+// confirms the cycle by reading all the waits of that cycle again.
 void Detector::poll(Instant now) {
   now_ = now;
   has_changes_ = false;
@@ -447,8 +447,8 @@ bool Detector::hear(uint64_t number, GroupId group, bool is_answered) {
   if (is_answered) {
     pace.took = now_ - pace.asked;
   }
-  // Deadlock searches have skipped this group while it was slow, and may have missed a cycle.
-  // Repeat them now.
+  // If deadlock searches skipped this group because it responded slowly, they may have missed a
+  // cycle. So check all previously checked waits again now.
   if (std::exchange(pace.is_passed_over, false)) {
     for (auto& [id, watched] : watched_) {
       for (auto& [due, ticket] : watched.old) {
@@ -527,10 +527,10 @@ void Detector::resolve() {
       stuck = knot.stuck();
       cycle = knot.cycle_through(origin.owner, stuck);
     }
-    // The owner looked deadlocked in the first read of the graph, but the second read confirmed no
-    // cycle through it. Either the graph changed between the reads, or the owner is only blocked by
-    // a cycle of other owners. Search again at once. Do not do so after an incomplete search
-    // (`is_cut`), because the next one would be incomplete too.
+    // Search again at once if the owner looked deadlocked in the first read of the graph, but the
+    // second read confirmed no cycle through the owner. The graph may have changed between the
+    // reads, or the owner may only be blocked by a cycle of other owners. An incomplete search
+    // (`is_cut`) is not repeated, because the repetition would be incomplete too.
     if (!search->is_cut && counts_.found == found_before && seemed.contains(origin.owner)) {
       search_again(origin);
     }

@@ -1,12 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
-// Detector: finds deadlocks that span several domains, in the same group or in different ones, and
-// resolves each by aborting one of its waits.
+// Detector: finds deadlocks that span several lock domains, whether in one Raft group or in
+// several. It resolves each deadlock by aborting one wait (a blocked lock request). A ticket is the
+// sequence number of a request, and a Knot is a partial copy of the wait-for graph.
 //
 // Each node runs one detector for the groups that it leads. Within a domain, a wait that would
-// close a cycle is rejected immediately (wait_graph.h). Across domains this is not known when the
-// wait begins. So a wait that has lasted for some time starts a search, which follows the wait-for
-// edges from group to group (edge chasing, as in Chandy, Misra and Haas). Waits that are due at the
-// same time share one search:
+// close a cycle is rejected immediately (wait_graph.h). A cycle across domains cannot be seen when
+// the wait begins. So a wait that has lasted for some time starts a search, which follows the
+// wait-for edges from group to group (edge chasing, as in Chandy, Misra and Haas). Waits that are
+// due at the same time share one search:
 //
 //   ask      query all groups for the waits of the blocking owners; repeat until no new owner
 //            appears                                                                (first Knot)
@@ -18,8 +19,8 @@
 // There are no false positives. A wait that is read twice with the same ticket existed for the
 // whole time between the reads. So at some instant between the two passes, all confirmed waits
 // existed together and blocked each other, which is a deadlock. Only an outside event (a timeout,
-// cancel, lease expiry or break) can end it. In that case the victim may be aborted needlessly, up
-// to one round trip later.
+// cancel, lease expiry or forced release) can end the deadlock. In that case the victim may be
+// aborted needlessly, up to one round trip later.
 //
 // No deadlock is missed. The wait that closes a cycle starts a search, and by then all other waits
 // of the cycle exist. A search that fails is repeated. A search can also be misled if a wait on its
@@ -105,9 +106,9 @@ class Knot {
   void remove(const KnotWait& wait);
   // Returns the names of all owners that block one of the waits.
   [[nodiscard]] std::set<std::string> blockers() const;
-  // Chooses at most `max` of the owners in `names` for the deadlock search to follow. Owners of
-  // locks with few blockers are preferred, so that one lock with thousands of holders cannot crowd
-  // out all others.
+  // Chooses at most `max` of the owners in `names` for the deadlock search to follow. An owner is
+  // preferred if it blocks a request that has few other blockers. So one lock with thousands of
+  // holders cannot use up the whole limit.
   [[nodiscard]] std::set<std::string> nearest(const std::set<std::string>& names, size_t max) const;
   [[nodiscard]] size_t edges() const { return edges_; }
 
@@ -133,8 +134,8 @@ class Knot {
 
 // Returns the wait to abort: the one in the cycle that began last, by its log timestamp.
 [[nodiscard]] const KnotWait& victim_of(const std::vector<Knot::Link>& cycle);
-// Formats a cycle as "a waits for x of b, b waits for y of a". If the cycle spans several domains,
-// each lock is followed by its domain.
+// Formats a cycle as "a waits for x of b, b waits for y of a", where a and b are owners, and x and
+// y are locks. If the cycle spans several domains, each lock is followed by its domain.
 [[nodiscard]] std::string text_of(const std::vector<Knot::Link>& cycle);
 
 class Detector final : public Companion, private AppliedListener {
@@ -144,12 +145,12 @@ class Detector final : public Companion, private AppliedListener {
     Duration first_check = Duration::millis(20);
     // The interval between further deadlock checks while the request still waits.
     Duration recheck = Duration::millis(500);
-    // The delay of the next search after another wait in the group has ended.
+    // When any wait in a group ends, the group's remaining waits are rechecked within this time.
     Duration quick_recheck = Duration::millis(40);
     // The timeout of a query to a group.
     Duration answer = Duration::millis(250);
-    // A safety margin. A search waits for a group for twice the group's last response time, but at
-    // least question_time(), plus this margin. After that it skips the group.
+    // A safety margin for slow groups. A search skips a group that has not responded within
+    // `prompt` + max(2 * the group's last response time, question_time()).
     Duration prompt = Duration::millis(25);
     // After this time, a search stops following edges, and looks for deadlocks in the part of the
     // graph that it has read.
@@ -251,7 +252,7 @@ class Detector final : public Companion, private AppliedListener {
   void confirm(const std::set<std::string>& stuck);
   void resolve();
   void refuse(const std::vector<Knot::Link>& cycle, const Begun& origin);
-  // Schedules another search from this wait for the next poll, unless the wait has ended by then.
+  // Makes the next poll start another search from the wait `origin`, if that wait still exists.
   void search_again(const Begun& origin);
 
   Proposer& proposer_;

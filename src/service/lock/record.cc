@@ -21,8 +21,8 @@ bool is_lock_name(std::string_view name) {
   return !name.empty() && name.size() <= limits::kLockNameBytesMax;
 }
 
-// Returns true if the numbers are valid for the mode. Only a semaphore has a limit, and an owner
-// may have at most `limit` of its permits.
+// Returns true if `permits` and `limit` are valid for the lock mode. Only a semaphore has a limit,
+// and an owner may have at most `limit` of its permits.
 bool fits(Mode mode, uint64_t permits, uint64_t limit) {
   if (mode == Mode::kPermits) {
     return permits > 0 && permits <= limit && limit <= limits::kLockPermitsMax;

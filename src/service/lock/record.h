@@ -11,6 +11,10 @@
 //   key of a hold   = (domain number * 2 + 1) varint, owner bytes, name
 //   hold            = mode u8, count varint, token varint, since stamp, limit varint
 //
+// A hold records that an owner holds a lock, and an item is a lock that the owner waits for.
+// `broken` counts the owner's force-released locks. `place` is the ticket (sequence number) of the
+// request that began the wait. A transient owner is removed when it releases its last lock.
+//
 // Varints are prefix-free, so the owners of a domain are adjacent and sort before its holds. A
 // snapshot reader therefore sees each owner before its holds. Items are present only while the
 // owner waits.

@@ -140,9 +140,9 @@ Answer State::run(const Acquire& command, const ApplyContext& context) {
   return begin_wait(*owner, std::move(wait), command.lease);
 }
 
-// Returns true if the command is a retry of a queued request (it has the same ticket), that request
-// has been granted, and the owner still holds the locks from that grant. The fencing tokens show
-// the latter: a lock that was released and acquired again has a larger token.
+// Returns true if the command retries a queued request (same ticket) that has since been granted.
+// The owner must still hold the locks from that grant. A lock that was released and acquired again
+// does not count, and is recognised by its larger fencing token.
 bool State::is_granted_since(const Acquire& command, const Owner& owner) const {
   return owner.wait.state == WaitState::kGranted && !command.ticket.none() &&
          owner.wait.ticket == command.ticket &&
@@ -159,8 +159,8 @@ void State::find_asked(const Acquire& command) {
   }
 }
 
-// Creates the requested locks that do not exist yet. REQUIRES: the command's owner will hold or
-// wait for all of them.
+// Creates the requested locks that do not exist yet. The caller must then make the command's owner
+// hold or wait for each of them.
 void State::make_asked(const Acquire& command) {
   for (size_t n = 0; n < asked_.size(); ++n) {
     if (asked_[n] == nullptr) {
@@ -235,9 +235,10 @@ Answer State::grant(Owner& owner, const Acquire& command, Stamp at) {
   return Acquired{.granted = true, .token = token, .lease_end = owner.lease_end};
 }
 
-// The wait is added to the queues before the deadlock check, and removed again if it would
-// deadlock, so that WaitGraph needs no special case for a tentative wait. The check is skipped if
-// nobody waits for a lock that this owner holds, because the owner then cannot be in a cycle.
+// Makes the owner wait for locks. The wait is added to the queues before the deadlock check, and
+// removed again if it would deadlock, so that WaitGraph needs no special case for a tentative wait.
+// The check is skipped if nobody waits for a lock that this owner holds, because the owner then
+// cannot be in a cycle.
 Answer State::begin_wait(Owner& owner, Wait wait, Duration lease) {
   wait.state = WaitState::kWaiting;
   wait.place = wait.ticket = Ticket(numbers_.last_number + 1);
@@ -285,7 +286,8 @@ Answer State::ask_again(Owner& owner, Duration wait, Duration lease, Stamp at) {
   return go_on_waiting(owner, lease, at);
 }
 
-// REQUIRES: the owner's wait is in the queues and has a new ticket.
+// Starts the timeout of a new or repeated wait, renews the owner's lease, and responds that the
+// request is queued. REQUIRES: the owner's wait is in the queues and has a new ticket.
 Answer State::go_on_waiting(Owner& owner, Duration lease, Stamp at) {
   note_waiting(owner);
   add_due(DueKind::kWait, owner, owner.wait.deadline);
@@ -474,7 +476,8 @@ const Lock* State::find_lock(DomainId domain, std::string_view name) const {
   return found == locks_.end() ? nullptr : &found->second;
 }
 
-// REQUIRES: the lock does not exist, and it gets a holder or a waiter before the command ends.
+// Creates a lock, which must not exist yet. The caller must give the lock a holder or a waiter
+// before the command ends.
 Lock& State::make_lock(DomainId domain, std::string_view name, uint64_t limit) {
   const auto [place, is_new] =
       locks_.emplace(NameKey(domain, name), Lock{.domain = domain, .limit = limit});
@@ -780,7 +783,7 @@ const Owner* State::find_owner(const OwnerRef& who) const {
   return found == owners_.end() ? nullptr : &found->second;
 }
 
-// The caller must save() the owner.
+// Creates a lock owner with the given lease. The caller must save() the owner.
 Owner& State::open_owner(const OwnerRef& who, Duration lease, Stamp at) {
   const auto [place, is_new] =
       owners_.emplace(NameKey(who.domain, who.owner), Owner{.domain = who.domain, .lease = lease});
@@ -806,7 +809,8 @@ void State::close_owner(Owner& owner, Stamp at) {
 }
 
 // Removes a transient owner (one that an acquire created) once it neither holds nor awaits a lock.
-// An owner whose wait was ended by Break is kept, so that its client can still read the outcome.
+// If a forced release (Break) has ended the owner's wait, the owner is kept, so that its client can
+// still read the outcome.
 void State::close_if_idle(Owner& owner, Stamp at) {
   if (owner.is_transient && owner.held.empty() && !owner.wait.is_waiting() &&
       owner.wait.state != WaitState::kBroken) {
@@ -822,7 +826,7 @@ void State::lengthen(Owner& owner, Duration lease) {
   }
 }
 
-// Restarts the lease unless enough of it remains. The caller must save() the owner.
+// Restarts the lease if less than lease_at_least() remains. The caller must save() the owner.
 void State::renew(Owner& owner, Stamp at) {
   if (owner.lease_end < at + lease_at_least(owner)) {
     begin_lease(owner, at);
@@ -862,14 +866,15 @@ std::string State::due_command(Stamp now) const {
   return bytes;
 }
 
-// Called on the leader to decide whether to propose ExpireDue.
+// Decides whether the leader should propose ExpireDue, the command that expires leases and waits.
 //
 // Heartbeats are not logged, so the stored lease of a live owner may look expired. The command
 // lists such owners in `heard`, which extends their leases. If nothing has really expired, the
 // command is proposed only once kHeardPerStep such owners have accumulated, to save log entries.
 //
-// If the scan stops early, `through` is set to the time of the last timer that it has examined.
-// With a later time, the command would expire live owners that are missing from `heard`.
+// The command covers all timers up to the time `through`. If the scan of the timers stops early,
+// `through` is the time of the last timer examined. A later time would expire live owners that the
+// scan has not added to the command's list.
 DueStep State::due_step(Stamp now, const Heard& heard) const {
   constexpr size_t kHeardPerStep = 64;
   ExpireDue command{.through = now, .limit = limits::kExpireItemsMax};
@@ -1118,8 +1123,8 @@ Answer State::answer(const Stats&) const {
                .deadlocks_resolved = numbers_.deadlocks};
 }
 
-// Reports the lease of each owner without changing it. The leader notes the heartbeats in its
-// memory, outside the state machine (see subjects()).
+// Responds to a client's heartbeat with the lease of each owner. The replicated state does not
+// change: the leader records heartbeats only in its own memory (see subjects()).
 Answer State::answer(const Heartbeat& query, Stamp now) const {
   Alive alive;
   for (const OwnerRef& who : query.owners) {
@@ -1188,7 +1193,7 @@ Answer State::answer(const Edges& query) const {
   return graph;
 }
 
-// Snapshot, digest and invariants of the lock machine.
+// Snapshot, digest and invariants of the lock machine. A snapshot (image) has this format:
 //
 //   image = version u8 (1), eight numbers u64 (State::Numbers), image of the table (table.h)
 namespace {

@@ -1,10 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
 // State: the replicated state machine for the locks of one group.
 //
-// A Table stores a record for each owner and for each lock that it holds (record.h), and provides
-// the snapshot and the digest. The objects of book.h are derived from it. The rest of the state is
-// a few monotonic counters for owner numbers, tickets, fencing tokens and statistics. There is one
-// token counter per group, so an unused lock needs no record to remember its last token.
+// A Table stores one record per owner and one per lock that an owner holds (record.h). The Table
+// provides the snapshot and the digest, and the in-memory objects of book.h are derived from its
+// records. The only other state is a few monotonic counters for owner numbers, wait ids (tickets),
+// fencing tokens and statistics. All locks of a group share one token counter, so an unused lock
+// needs no record to remember its last token.
+//
 // Invariants:
 //
 //   1. The invariants of book.h hold after each command.
@@ -57,8 +59,8 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   // A faster form of the query WaitOf: reads the state of the owner's most recent wait, but does
   // not compute its queue position (`ahead` stays 0). Returns false if there is no such owner.
   [[nodiscard]] bool wait_of(const OwnerRef& who, WaitStatus& status) const;
-  // A counter that increases whenever a wait ends. Callers need not call wait_of() while it is
-  // unchanged. It is local to this process and not replicated.
+  // Returns a counter that increases whenever a wait ends. While the counter is unchanged, there is
+  // no need to call wait_of() again. The counter is local to this process and not replicated.
   [[nodiscard]] uint64_t wake_count() const { return wake_count_; }
   // Fills `tickets` with the ids of the waits that have ended since wake_count() returned
   // `wake_count`, oldest first. Only a limited history is kept. Returns false if it does not reach

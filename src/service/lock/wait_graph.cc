@@ -70,8 +70,8 @@ const Owner* queued_before(const Lock& lock, const QueueKey& key) {
   return at == lock.queue.begin() ? nullptr : std::prev(at)->second.owner;
 }
 
-// An owner that already holds permits counts as its own blocker if the old and the new permits
-// together exceed the limit, because that request can never be granted.
+// Adds the owners that block a request for semaphore permits. The requester blocks itself if its
+// held and requested permits together exceed the limit, because such a request can never succeed.
 void add_for_permits(const WaitItem& item, const Owner& owner, Blockers& blockers) {
   const Lock& lock = *item.lock;
   if (const Owner* const before = queued_before(lock, owner.wait.key())) {
@@ -170,8 +170,8 @@ std::vector<const Owner*> WaitGraph::find_deadlock(const Owner& owner) {
   return is_finished(owner) ? Blockers() : shortest_cycle(owner);
 }
 
-// A breadth-first search. Afterwards seen_ contains all owners that `owner` waits for, directly or
-// indirectly.
+// Returns true if `owner` waits for itself through a cycle. The breadth-first search leaves in
+// seen_ all owners that `owner` waits for, directly or indirectly.
 bool WaitGraph::reaches_itself(const Owner& owner) {
   ++search_;
   seen_.assign(1, &owner);
@@ -189,8 +189,8 @@ bool WaitGraph::reaches_itself(const Owner& owner) {
   return is_found;
 }
 
-// Marks every owner that can eventually continue, repeating until nothing changes. The owners are
-// visited in reverse order of discovery, so that a simple chain of waiters needs only one pass.
+// Marks every owner that is not deadlocked, that is, whose wait can eventually be granted. The
+// owners are visited in reverse order of discovery, so that one pass marks a whole simple chain.
 void WaitGraph::set_free() {
   for (bool moved = true; moved;) {
     moved = false;

@@ -2,16 +2,16 @@
 // The wait-for graph of one domain, used to detect deadlocks when a wait begins.
 //
 // An owner has at most one pending request, and continues when all items of that request are
-// granted. An owner that does not wait is assumed to release its locks eventually. So an owner is
-// free if it does not wait, or if all owners that it waits for are free; all other owners are
-// deadlocked. For plain locks, a deadlock is the same as a cycle. For semaphores it is not, because
-// the waiter can continue as soon as enough of the holders release their permits. The search
-// therefore first looks for a cycle, and then marks owners as free until it reaches a fixed point.
-// The result is exact.
+// granted. An owner that does not wait is assumed to release its locks eventually. Call an owner
+// "free" if it does not wait, or if it waits only for free owners. All other owners are deadlocked.
+// For plain locks, a deadlock is the same as a cycle. For semaphores it is not, because the waiter
+// can continue as soon as enough of the holders release their permits. The search therefore first
+// looks for a cycle, and then marks owners as free until it reaches a fixed point. The result is
+// exact.
 //
 // Queues are fair, so a waiter also waits for those ahead of it. By mode, it waits for:
-//   exclusive, upgrade   the shared waiters directly ahead, and the exclusive waiter before them
-//                        or, if there is none, all holders
+//   exclusive, upgrade   the shared waiters directly ahead, and the nearest exclusive waiter ahead
+//                        (if no exclusive waiter is ahead, all holders take its place)
 //   shared               the nearest exclusive waiter ahead, or else the exclusive holder
 //   permits              the waiter directly ahead, and enough of the holders
 //
@@ -35,8 +35,8 @@ struct CycleStep {
   std::string note = {};  // printed after the name of the lock
 };
 
-// Formats a cycle as "a waits for x of b, b waits for y of a". Long names and long cycles are
-// truncated.
+// Formats a cycle as "a waits for x of b, b waits for y of a". Here "x of b" means the lock x, on
+// which the owner b blocks the waiter. Long names and long cycles are truncated.
 [[nodiscard]] std::string text_of(const std::vector<CycleStep>& cycle);
 
 class WaitGraph {

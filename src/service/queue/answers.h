@@ -43,8 +43,8 @@ struct Settings {
   bool operator==(const Settings&) const = default;
 };
 
-// The current message counts of a queue, and its totals since it was created. Also used for the
-// sums over a group.
+// The current message counts of a queue, and its totals since it was created. The same struct holds
+// the sums over all queues of a Raft group.
 struct Counts {
   static constexpr Rule kWaiting = {.text = "Messages that wait for a consumer.",
                                     .metric = "waiting_messages"};
@@ -53,7 +53,7 @@ struct Counts {
   static constexpr Rule kInFlight = {
       .text = "Messages that are delivered and not yet acknowledged.",
       .metric = "in_flight_messages"};
-  static constexpr Rule kDead = {.text = "Messages that reached the delivery limit.",
+  static constexpr Rule kDead = {.text = "Dead letters that the queue holds now.",
                                  .metric = "dead_messages"};
   static constexpr Rule kBytes = {.text = "Bytes of messages.", .metric = "bytes"};
   static constexpr Rule kProduced = {
@@ -323,8 +323,8 @@ struct Copied {
   };
   std::vector<Message> messages = {};
   std::vector<Id> ids = {};
-  // The id of the newest message in the queue. It is zero until the last page of messages has been
-  // read.
+  // Zero while more pages of messages follow. From the last page of messages on, it is the newest
+  // message id that the queue had assigned at that point.
   MessageId through = {};
   bool more = false;
   static void fields(auto& self, auto& io) {

@@ -2,8 +2,9 @@
 // The verbs for backups. Copy reads a queue page by page while it is in use, and Restore writes the
 // pages back.
 //
-// A backup covers the messages up to the id `through`, which was the newest id when the last page
-// of messages was read. Messages that were acknowledged before their page was read are left out.
+// When Copy reads the last page of messages, it returns the queue's newest message id as `through`.
+// The backup covers the messages up to that id. Messages that were acknowledged before their page
+// was read are left out.
 //
 // The backup must not contain the deduplication ids of messages after `through`. Those messages are
 // missing after a restore, and would be dropped as duplicates if their producer sent them again.
@@ -36,8 +37,7 @@ struct Copy {
   static constexpr Rule kAfterId = {.max = limits::kNameBytesMax,
                                     .text = "Continue after this deduplication id."};
   static constexpr Rule kThrough = {
-      .text =
-          "The field `through` of the previous page. It is 0 until all messages have been read."};
+      .text = "Pass `through` from the previous response (0 until all messages have been read)."};
   static constexpr Rule kPartition = {
       .text = "The partition to read (default: 0). Each partition is copied separately."};
 
@@ -61,8 +61,8 @@ struct Restore {
   static constexpr bool kMayGrow = true;
   static constexpr Verb kVerb = {.name = "restore",
                                  .text =
-                                     "Append the messages of a backup to a queue. They keep their "
-                                     "numbers if the queue has not used those yet.",
+                                     "Append the messages of a backup to a queue. A message keeps "
+                                     "its number if the queue has not used that number yet.",
                                  .rights = rights::kAdmin,
                                  .http = "POST /v1/queues/{queue...}/restore",
                                  .word = "-"};
@@ -71,7 +71,7 @@ struct Restore {
                                    .text = "Number of the message in the backup."};
 
   struct Message {
-    static constexpr Rule kDeliveries = {.text = "How often the message was delivered."};
+    static constexpr Rule kDeliveries = {.text = "How many times the message was delivered."};
     static constexpr Rule kAge = {.text = "How long ago the message was sent.",
                                   .example = R"("1h")"};
     static constexpr Rule kDeadFor = {.text = "For a dead message, how long it has been dead.",

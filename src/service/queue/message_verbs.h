@@ -141,7 +141,7 @@ struct Append {
   static constexpr Verb kVerb = {
       .name = "append",
       .text =
-          "Send messages with sequence numbers from a writer, all or none. Messages with numbers "
+          "Send messages, all or none. The writer numbers its messages. Messages with numbers "
           "that were already received are skipped; `known` counts them.",
       .rights = rights::kWrite,
       .reply = "known",
@@ -157,7 +157,7 @@ struct Append {
   static constexpr Rule kBody = {.max = limits::kValueBytesMax, .example = R"("resize 4711")"};
   static constexpr Rule kBodies = {.min = 1,
                                    .max = limits::kBatchItemsMax,
-                                   .text = "The messages, in order: any bytes.",
+                                   .text = "The messages, in order. Each may contain any bytes.",
                                    .each = &kBody};
 
   std::string_view queue = {};
@@ -183,9 +183,9 @@ struct Append {
   bool operator==(const Append&) const = default;
 };
 
-// Returns the key that identifies what a blocked consumer waits for (see Waiters). It consists of
-// the partition count that the consumer assumes, and the queue's name. If the count is outdated,
-// State::ready() wakes the consumer, whose next Consume is then rejected with the correct count.
+// Returns the key under which a blocked consumer waits (see Waiters). The key has the queue's name
+// and the number of partitions that the consumer assumes. If the queue has a different number,
+// State::ready() wakes the consumer. Its next Consume then fails and reports the correct number.
 [[nodiscard]] inline std::string awaited(std::string_view queue, uint64_t partitions) {
   std::string subject;
   Writer(subject).varint(partitions);

@@ -4,8 +4,8 @@
 //
 // Each partition is a queue with the same name in a different group. Partition 0 is in the group
 // that the name maps to. All messages with the same key go to one partition, which preserves their
-// order. A message id modulo the number of partitions is its partition. So a receipt identifies the
-// partition, and ids are unique across the whole queue.
+// order. A message id modulo the number of partitions is its partition. So ids are unique across
+// the whole queue, and an acknowledgement can be routed by the message id in its receipt.
 #pragma once
 
 #include <cstdint>
@@ -23,8 +23,8 @@
 
 namespace quorate::service::queue {
 
-// A command for one partition of a partitioned queue. The result is Repartitioned if the queue has
-// a different number of partitions.
+// A command for one partition of a partitioned queue. The result is Repartitioned if the queue does
+// not have the number of partitions that the command expects.
 struct Partitioned {
   using Op = std::variant<Configure, Produce, Consume, Ack, Nack, Extend, Purge, Redrive, Drop,
                           Restore, Append>;

@@ -33,7 +33,7 @@ struct Configure {
       .said = "{created?created:changed}"};
   static constexpr Rule kOwnLease = {.min = 1,
                                      .max = limits::kSessionTtlMillisMax,
-                                     .text = "Default lease of a delivery (default: 30s).",
+                                     .text = "Default acknowledgement timeout (default: 30s).",
                                      .example = R"("1m")"};
   static constexpr Rule kDeliveries = {.text =
                                            "Maximum number of deliveries before a message becomes "

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// The encoding of the records in the queue machine's table.
+// The encoding of the records in the table of the queue state machine. Below, the "spill" is the
+// storage for long message bodies, and a "course" is the delivery state of a message.
 //
 //   counters        0                                  -> last queue number varint, end of the
 //                                                         spill varint
@@ -59,8 +60,8 @@ enum class Kind : char {
 [[nodiscard]] std::string queue_key(std::string_view name);
 // Returns the table key of a message, of its delivery state (kCourse), or of a dead message.
 [[nodiscard]] std::string key_of(Kind kind, QueueNumber queue, MessageId id);
-// Returns the table key of a deduplication id, a lock's largest fencing token or a writer's
-// sequence number.
+// Returns the table key of a record that is identified by a name: a deduplication id (kDedup), the
+// largest fencing token of a lock (kMark), or the last sequence number of a writer (kWriter).
 [[nodiscard]] std::string key_of(Kind kind, QueueNumber queue, std::string_view name);
 // Returns the common prefix of the table keys of one kind of record in one queue.
 [[nodiscard]] std::string prefix_of(Kind kind, QueueNumber queue);
@@ -81,7 +82,7 @@ inline constexpr size_t kInlineBytesMax = 64;
 // The immutable part of a message.
 struct Stored {
   uint64_t priority = 0;
-  // For a large message, this is stored with the body and stays unset until the body is loaded.
+  // For a large message, produced_at is stored with the body, and is unset until the body is read.
   Stamp produced_at = {};
   Stamp expires_at = Stamp::never();
   std::string_view key = {};
@@ -121,8 +122,9 @@ struct QueueRecord {
   Counts counts = {};
   uint64_t partition = 0;   // the index of this partition
   bool is_leaving = false;  // being dropped; accepts no more messages (Drop::prepares)
-                            // Allocates the next message id. Ids grow by the number of partitions,
-                            // so that id % partitions always identifies this partition.
+
+  // Allocates the next message id. Ids grow by the number of partitions, so that id % partitions
+  // always identifies this partition.
   MessageId take_number() {
     last_message = last_message + settings.partitions;
     return last_message;

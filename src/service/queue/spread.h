@@ -5,7 +5,7 @@
 //   ack, nack, extend       likewise, by the message ids in the receipts
 //   consume                 tries the partitions in turn, starting at a different one each time;
 //                           a waiting client waits on all of them
-//   set, purge, redrive     visits the partitions in order; the first one decides conflicts
+//   set, purge, redrive     visits the partitions in order; partition 0 decides conflicts
 //   drop                    two passes, from the last partition to the first, so that an
 //                           interrupted drop can be repeated
 //   info, peek, partitions  queries all partitions and merges the results
@@ -62,10 +62,10 @@ class Spread {
  public:
   Spread(Api& api, Proposer& proposer) : api_(api), proposer_(proposer) {}
 
-  // If the call needs routing to partitions, sends it, moves from `done` and returns true. For a
-  // blocking call, `waiting` receives the id with which give_up() can cancel it. Otherwise, for
-  // example if the queue is not partitioned, returns false and leaves `done` untouched; the caller
-  // must then send the call to the queue's own group.
+  // Routes a call to the partitions of its queue. Returns true if it has sent the call and moved
+  // from `done`. For a blocking call, `waiting` then holds the id to pass to give_up(). Returns
+  // false, with `done` untouched, if no routing is needed, as for an unpartitioned queue. The
+  // caller must then send the call to the queue's own group.
   template <class V>
   [[nodiscard]] bool try_route(Checked<V> checked, const CallOptions& options, DoneOf<V>& done,
                                uint64_t& waiting);
@@ -324,9 +324,10 @@ void Spread<Api>::configure(const V& verb, uint64_t partitions, const CallOption
   go_round(std::make_shared<Round<V>>(verb, wanted, options, std::move(done)));
 }
 
-// Drops a partitioned queue in two phases: first all partitions stop accepting messages, and then
-// they are removed. If a partition turns out to have a message, the others are reopened, with their
-// deduplication ids intact. To make that rare, the queue is first checked to be empty.
+// Drops a partitioned queue, after checking that it is empty. In phase one, all partitions stop
+// accepting messages. In phase two, they are removed. If phase one finds a message that arrived
+// after the check, the drop fails and the partitions are reopened with their deduplication ids
+// intact.
 template <class Api>
 void Spread<Api>::remove(const Drop& verb, uint64_t partitions, const CallOptions& options,
                          DoneOf<Drop> done) {
@@ -445,9 +446,9 @@ inline void join(const Places& part, const Origin& origin, Places& total) {
   }
 }
 
-// Sorts the merged messages by id and applies the limit. If a partition returned only some of its
-// messages, the merged page is cut off after the last of them. Without this cut, the client would
-// continue after a larger id, and skip some messages of that partition.
+// Sorts the merged messages by id and applies the limit. If a partition has more messages than it
+// returned, the page must not go beyond the last id that this partition returned. The client starts
+// its next page after the end of this page, and would skip messages of that partition.
 inline void finish(const Peek& verb, const auto& parts, MessagePage& total) {
   MessageId last(UINT64_MAX);
   for (const auto& part : parts) {
@@ -471,7 +472,7 @@ void finish(const V&, const auto&, Answer&) {}
 inline Status failure_of(const Status& failure, bool is_partly_there) {
   return failure.code() == Code::kNotFound && is_partly_there
              ? Status(Code::kPreconditionFailed,
-                      "some partitions of the queue are missing: create or remove it again")
+                      "some partitions of the queue are missing: retry creating or removing it")
              : failure;
 }
 
@@ -544,8 +545,8 @@ std::vector<Share<V>> Spread<Api>::shares_of(const V& verb, uint64_t partitions,
           return message.key.empty() ? partition_of(message.number, partitions)
                                      : partition_of(message.key, partitions);
         });
-    // Each deduplication id goes to the partition of its message. `through` is a message id, so it
-    // goes only to the partition that this id belongs to.
+    // Split the remaining fields of the Restore. Each deduplication id goes to the partition of its
+    // message. The message id `verb.through` goes only to the partition that owns that id.
     for (uint64_t partition = 0; partition < partitions; ++partition) {
       V rest{.queue = verb.queue};
       std::copy_if(
@@ -569,7 +570,7 @@ std::vector<Share<V>> Spread<Api>::shares_of(const V& verb, uint64_t partitions,
     }
     return shares;
   } else if constexpr (std::same_as<V, Append>) {
-    // All messages of a writer go to one partition, which tracks its last sequence number.
+    // A writer always uses the same partition, which tracks the writer's last sequence number.
     return {{.partition = partition_of(verb.writer, partitions), .verb = verb}};
   } else {
     V rest = verb;  // the command for each partition keeps the lease or delay

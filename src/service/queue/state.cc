@@ -41,8 +41,8 @@ void set_if(const std::optional<T>& from, T& to) {
 
 }  // namespace
 
-// Returns the name of the queue that a command addresses, if the command assumes that the queue is
-// not partitioned. Partitioned and RunDue make no such assumption, so their result is empty.
+// Returns the name of the command's queue, so that apply() can check that the queue is not
+// partitioned. Returns "" for the commands Partitioned and RunDue, which need no such check.
 template <class Fields>
 std::string_view undivided(const Fields& fields) {
   if constexpr (std::same_as<Fields, Fenced>) {
@@ -147,8 +147,8 @@ uint64_t State::partitions_of(std::string_view name) const {
   return queue == nullptr ? 1 : queue->record.settings.partitions;
 }
 
-// Only Configure creates a partition. A late message must not recreate a partition of a dropped
-// queue.
+// Runs a command on one partition of a queue. Only Configure may create a missing partition.
+// Otherwise a delayed Produce could recreate part of a queue that has been dropped.
 Answer State::run(const Partitioned& command, const ApplyContext& context) {
   const std::string_view name =
       std::visit([](const auto& fields) { return fields.queue; }, command.op);
@@ -182,9 +182,9 @@ Status State::become_partition(Queue& queue, const Partitioned& command) {
   Settings& settings = queue.record.settings;
   const bool is_same =
       settings.partitions == command.partitions && queue.record.partition == command.partition;
-  // Partition 0 is authoritative for the partition count: if two clients choose different counts,
-  // it rejects the second client. If any other partition has a different count, that partition is
-  // left over from an incomplete drop, and its count is overwritten.
+  // If two clients configure different partition counts, partition 0 decides: it rejects the second
+  // client. In any other partition, a mismatching count can only be left over from an incomplete
+  // drop of the queue, so the count is overwritten.
   if (!is_same && command.partition == 0 && settings.partitions != 1) {
     return has_partitions(settings.partitions);
   }
@@ -276,8 +276,9 @@ State::Load State::load_of(const Queue* queue, const Produce& produce,
   return load;
 }
 
-// Enforces the queue's limits, evicting the oldest messages if it is configured to. A queue that
-// this command has just created has no limits, so a rejection never leaves a new queue behind.
+// Checks that the new messages fit within the queue's limits. With the setting `drops_oldest`, it
+// evicts old messages to make room. This cannot fail for a queue that Produce has just created,
+// because such a queue has no limits. So the caller never has to undo the creation.
 Status State::make_room(Queue& queue, const Load& load) {
   const Settings& settings = queue.record.settings;
   const auto over = [](uint64_t now, uint64_t more, uint64_t max) {
@@ -302,7 +303,7 @@ Status State::make_room(Queue& queue, const Load& load) {
       bytes_over -= std::min(bytes_over, bytes);
     }
   }
-  // Nothing is evicted unless that makes enough room for the whole batch.
+  // If eviction cannot make room for all new messages, reject them and evict nothing.
   if (messages_over > 0 || bytes_over > 0) {
     return Status(Code::kResourceExhausted, "the queue is full: it has " +
                                                 std::to_string(queue.living()) + " messages of " +
@@ -465,7 +466,7 @@ Answer State::run(const Extend& command, const ApplyContext& context) {
   const Stamp end = context.at + lease;
   Answer answer =
       settle_all(command.queue, command.receipts, [&](Queue& queue, MessageId id, Course course) {
-        // If the lease has expired but nobody else got the message, it goes back in flight.
+        // An expired lease can still be extended, unless the message has been delivered again.
         course.state = MessageState::kInFlight;
         course.until = end;
         change(queue, id, course);
@@ -476,9 +477,9 @@ Answer State::run(const Extend& command, const ApplyContext& context) {
   return answer;
 }
 
-// Runs a command that carries a fencing token. The token is recorded before the command runs, so
-// that older lock holders are fenced off even if the command fails. If the queue does not exist, it
-// is created to store the token.
+// Runs a command that carries a fencing token. The token is recorded first, so that earlier holders
+// of the lock are fenced off even if the command fails. The token is stored with the queue, so a
+// missing queue is created.
 Answer State::run(const Fenced& command, const ApplyContext& context) {
   const std::string_view name =
       std::visit([](const auto& fields) { return fields.queue; }, command.op);
@@ -543,7 +544,7 @@ Answer State::run(const Redrive& command, const ApplyContext& context) {
     return no_such_queue();
   }
   Moved moved{.through = command.through};
-  // The bytes per command are limited, because long disk reads would stall all replicas at once.
+  // Limit the bytes moved per command: bodies may be read from disk, which stalls every replica.
   size_t bytes = 0;
   for (const MessageId id : first_of(*queue, Kind::kDead, moved.through, moved.more)) {
     if (bytes >= limits::kScanBytesMax) {
@@ -785,7 +786,7 @@ void State::run_first_due(const ApplyContext& context) {
   ASSERT(is_key);
   if (parts.kind == Kind::kDedup) {
     const DedupRecord dedup = parsed<DedupRecord>(*table_.find(key));
-    // A clock jump has extended the deduplication window, so the timer is set again.
+    // If a clock jump has postponed the end of the deduplication window, reschedule the timer.
     if (const Stamp end = dedup.end_at(context); end > context.at) {
       due_.remove_first();
       due_.add(end, key);
@@ -805,7 +806,8 @@ void State::run_first_due(const ApplyContext& context) {
     remove(queue, parts.id);
     return;
   }
-  // A delay or a lease has ended. The delivery number is kept, so the receipt stays valid.
+  // The message's delay or lease has ended. Keep its delivery number, so that the last consumer's
+  // receipt stays valid until the message is delivered again.
   Course course = course_of(queue, parts.id);
   const bool was_in_flight = course.state == MessageState::kInFlight;
   course.state = MessageState::kWaiting;
@@ -828,9 +830,10 @@ std::optional<Course> State::course_by(const Queue* queue, const Receipt& receip
 
 // ---- fencing tokens of locks, and sequence numbers of writers -----------------------------------
 
-// Checks that there is room to store the command's fencing token (a "mark"). Consumers that use a
-// new lock must be able to drain a full queue, so tokens may exceed the table's size limit by an
-// eighth. Beyond that, a token for a new lock is accepted only with an ack, which frees space.
+// Checks that there is room to store the command's fencing token (a "mark"). The first token of
+// each lock takes space, but consumers must be able to drain a queue even if the table is full. So
+// tokens may exceed the table's size limit by an eighth. Above that, a lock's first token is
+// accepted only if the command acknowledges a message, which frees space.
 Status State::check_mark(const Queue* queue, const Fenced& command) const {
   if (table_.bytes() <= bytes_max_ + bytes_max_ / 8) {
     return Status::success();
@@ -903,7 +906,7 @@ Answer State::run(const Append& command, const ApplyContext& context) {
 }
 
 // ---- queries ------------------------------------------------------------------------------------
-//
+
 Answer State::query(const Query& query, Stamp) const {
   spill_.end_reads();
   Answer said = std::visit([this](const auto& fields) { return answer(fields); }, query);
@@ -922,8 +925,8 @@ uint64_t State::ready(std::string_view subject) const {
   const uint64_t partitions = reader.varint();
   const std::string_view name = reader.rest();
   const Queue* const queue = find(name);
-  // Wake a consumer that assumes the wrong number of partitions. Its command is then rejected, and
-  // is routed again with the right number.
+  // If the waiting consumer has an outdated partition count, report messages as ready to wake it.
+  // Its command is then rejected, and is routed again with the right count.
   if (partitions_of(name) != partitions) {
     return std::numeric_limits<uint64_t>::max();
   }
@@ -1226,7 +1229,8 @@ class WithBodies final : public SnapshotSource {
     spill_.release();
   }
 
-  // If a body is corrupted, the snapshot never completes, and the process exits.
+  // If a message body is corrupted on disk, the process is about to exit. Until then, next() keeps
+  // returning true, so that the damaged snapshot is never taken for complete.
   bool next(size_t bytes_target, std::string& out) override {
     if (left_.empty() && has_more_) {
       piece_.clear();

@@ -2,7 +2,8 @@
 // State: the replicated state machine for the queues of one group.
 //
 // All persistent state is in a Table (record.h): messages, their delivery state, deduplication ids
-// and fence marks. The delivery order (book.h) and the timers are derived from it. Invariants:
+// and fence marks (the highest fencing token seen for each lock). The delivery order (book.h) and
+// the timers are derived from the table. Invariants:
 //
 //   1. The invariants of book.h hold after each command.
 //   2. A message is in flight for at most one consumer, and at most one message per key is in
@@ -12,8 +13,8 @@
 //   4. due_ contains exactly the end of each delay and lease, the expiry of each live message that
 //      is not in flight, and the expiry of each deduplication id and mark.
 //   5. A rejected command changes nothing, except that it may raise a fence mark.
-//   6. A body of more than kInlineBytesMax is in the spill, at the address in its message record.
-//      No two messages share an address.
+//   6. A body of more than kInlineBytesMax is stored outside the table, in spill_. Its message
+//      record has the address. No two messages share an address.
 #pragma once
 
 #include <cstdint>
@@ -45,7 +46,7 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   static constexpr ServiceName kName = {"queue", "queues", "Queues",
                                         "send messages between programs"};
   using Fenced = queue::Fenced;
-  // Routes the calls on partitioned queues (verb/call.h).
+  // Routes each request for a partitioned queue to the right Raft groups (see verb/call.h).
   template <class Api>
   using Spread = queue::Spread<Api>;
   using Misplaced = Repartitioned;
@@ -144,8 +145,8 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   void stand_in_line(Queue& queue, MessageId id, std::string_view key);
   void leave_line(Queue& queue, MessageId id, std::string_view key);
   void change(Queue& queue, MessageId id, const Course& course);
-  // Sets the delivery state of a message to `course`. REQUIRES: `message` and `before` match the
-  // records in the table.
+  // Changes the delivery state of a message from `before` to `course`.
+  // REQUIRES: `message` and `before` are what the table currently stores for `id`.
   void change(Queue& queue, MessageId id, const Stored& message, const Course& before,
               const Course& course);
   void remove(Queue& queue, MessageId id) { remove(queue, id, course_of(queue, id)); }
@@ -193,8 +194,8 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   [[nodiscard]] bool copy_messages(const Queue& queue, MessageId after, Copied& page) const;
   [[nodiscard]] bool copy_ids(const Queue& queue, std::string_view after, Copied& page) const;
   // Returns the ids of the next batch of messages for Purge or Redrive. `kind` selects live or dead
-  // messages. The batch has at most kExpireItemsMax ids, none of them larger than `through`. If
-  // `through` is unset, it is first set to the newest id.
+  // messages. The batch has at most kExpireItemsMax ids. `through` is the largest id to include; if
+  // the caller leaves it unset, this function sets `through` to the newest id.
   [[nodiscard]] std::vector<MessageId> first_of(const Queue& queue, Kind kind, MessageId& through,
                                                 bool& more) const;
 

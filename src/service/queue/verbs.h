@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// The verbs of the queue service. Their encoding, limits, required rights, HTTP routes, Redis
-// commands and command-line flags are derived from the declarations (see verb/rules.h).
+// The commands and queries ("verbs") of the queue service. Their encoding, limits, required rights,
+// HTTP routes, Redis commands and command-line flags are derived from the declarations (see
+// verb/rules.h).
 //
 // Decoded strings are views into the encoded bytes. A queue is created by its first message or by
 // Configure.

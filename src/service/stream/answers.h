@@ -219,9 +219,8 @@ struct Checkpoint {
   uint64_t number = 0;  // 0: there is none
   std::string_view place = {};
   std::string_view state = {};
-  // The name of the job that wrote the state file and is responsible for deleting it. It is set
-  // only if this job was started from another job's state; it is empty if the file is this job's
-  // own.
+  // Empty if this job wrote the state file itself. If this job was started from another job's
+  // state, `owner` names the job that wrote the file and is responsible for deleting it.
   std::string_view owner = {};
   static void fields(auto& self, auto& io) {
     io("number", self.number);
@@ -276,9 +275,9 @@ struct Left {
   bool operator==(const Left&) const = default;
 };
 
-// The response to a heartbeat, which lists the jobs that are assigned to the worker. The worker
-// must stop any job that is not listed. If it is not running a listed job, it must hand that job
-// back by sending End with the outcome kReturned.
+// The response to a worker's heartbeat. It lists the jobs that are assigned to the worker. The
+// worker must stop any job that is not listed. If a listed job is not running there, the worker
+// must give up the assignment by sending End with the outcome kReturned.
 struct Beaten {
   struct Job {
     std::string_view name = {};
@@ -385,7 +384,7 @@ struct Totals {
 struct Usage {
   static constexpr Rule kWaiting = {.text = "Jobs that wait for a worker.",
                                     .metric = "waiting_jobs"};
-  static constexpr Rule kRunning = {.text = "Jobs that run.", .metric = "running_jobs"};
+  static constexpr Rule kRunning = {.text = "Jobs that are running.", .metric = "running_jobs"};
   static constexpr Rule kFailed = {.text = "Jobs that failed and are not restarted.",
                                    .metric = "failed_jobs"};
   static constexpr Rule kSlots = {.text = "Total number of job slots of all workers.",

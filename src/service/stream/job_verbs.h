@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The verbs with which users submit, inspect and end jobs.
+// The API requests ("verbs") with which users submit, inspect and end jobs.
 #pragma once
 
 #include <cstdint>
@@ -45,7 +45,7 @@ struct Submit {
   static constexpr bool kMayGrow = true;
   static constexpr Verb kVerb = {
       .name = "submit",
-      .text = "Run an SQL script until its input ends or it is cancelled.",
+      .text = "Run an SQL script until its input ends or the job is cancelled.",
       .rights = rights::kWrite,
       .http = "POST /v1/jobs/{job...}/submit",
       .reply = "ok",
@@ -53,7 +53,7 @@ struct Submit {
       .version = 2,
       .levels = {0, 0, 1},
       .details =
-          "A worker checks the script. If it is invalid, the job fails and its status shows the "
+          "A worker checks the script. An invalid script fails the job, whose status shows the "
           "error."};
   static constexpr Rule kScript = {.min = 1,
                                    .max = limits::kStreamScriptBytesMax,
@@ -82,7 +82,7 @@ struct Submit {
 
   static constexpr Rule kRunner = {
       .max = limits::kStreamPlaceBytesMax,
-      .text = "Run and monitor the job on an external engine: flink=URL of Flink's SQL gateway.",
+      .text = "Run and monitor the job in Apache Flink. Use flink=URL, with its SQL gateway's URL.",
       .example = R"("flink=http://flink:8083")"};
 
   static constexpr Rule kHeld = {
@@ -105,8 +105,9 @@ struct Submit {
   uint64_t parallel = 1;
   std::string_view runner = {};
   std::string_view held = {};
-  // Refuses the submission if it would discard the only copy of an ended job's checkpoint. A worker
-  // may still reject the new job, and the user then needs the old state.
+  // A new job replaces an ended job of the same name. If this flag is set, the submission fails if
+  // that would discard the only copy of the old job's checkpoint. The user still needs that
+  // checkpoint if a worker later rejects the new job.
   bool keeps_checkpoint = false;
   static void fields(auto& self, auto& io) {
     io("job", self.job, kJobName);

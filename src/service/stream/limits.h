@@ -32,14 +32,14 @@ inline constexpr size_t kStreamMetricBytesMax = 4 * 1024;
 // The maximum length of each list in the metrics of a job: its operators, its partitions, and the
 // inputs or threads of one operator.
 inline constexpr size_t kStreamMetricsMax = 1'000;
-// The maximum total size of the metrics that a worker reports for one job. It fits into a table
-// record, and is enough for 1,000 operators with the maximum number of threads.
+// The maximum total size of the metrics that a worker reports for one job. The limit is small
+// enough for one table record, and large enough for 1,000 operators with the maximum thread count.
 inline constexpr size_t kStreamReportBytesMax = 2 * 1024 * 1024;
 // The number of recent checkpoints whose size and duration are kept per job: enough to show a
 // trend.
 inline constexpr size_t kStreamCheckpointsListedMax = 20;
-// The maximum size of all stream records of a group, which must fit into memory and into a
-// snapshot.
+// The maximum total size of the stream service's state in one Raft group. That state must fit into
+// memory and into a snapshot.
 inline constexpr uint64_t kStreamBytesMax = uint64_t{1024} * 1024 * 1024;
 // The maximum number of savepoints of a job. It is small because each is a full copy of a
 // checkpoint.

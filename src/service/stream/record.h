@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// The encoding of the records in the stream machine's table.
+// The keys and records in the table of the stream service's state machine. Each key starts with a
+// byte for its kind. Below, "bytes" marks a string with a length prefix.
 //
 //   totals        0                                        -> Totals
 //   job           1, pool bytes, name                      -> JobRecord

@@ -193,12 +193,12 @@ Answer State::run(const Submit& command, const ApplyContext& context) {
   return Submitted{true};
 }
 
-// Fails if the submission replaces a job that has a checkpoint, unless the new job continues from
-// that checkpoint or a savepoint has a copy of it.
+// Protects the checkpoint of a job that the submission replaces. Fails if that checkpoint would be
+// lost. It is not lost if the new job continues from it, or if a savepoint holds a copy.
 Status State::check_checkpoint_is_kept(const Submit& command) const {
   const Address address{command.pool, command.job};
   Spec old;
-  // Flink keeps the state of its own jobs.
+  // A job that runs in Flink (`runner` is set) needs no check, because Flink stores its state.
   if ((command.from == command.job && command.savepoint == 0) || !find(Kind::kSpec, address, old) ||
       !old.runner.empty()) {
     return Status::success();
@@ -247,8 +247,8 @@ Status State::begin_with(const Submit& command, const Address& job, JobRecord& r
   const std::string kept(*found);
   Checkpoint checkpoint = parsed<Checkpoint>(kept);
   if (command.savepoint == 0 && command.from != command.job && !checkpoint.place.empty()) {
-    // The job `from` deletes its checkpoint file as soon as it has a newer one, so the new job
-    // could not rely on it. The file of a savepoint is kept.
+    // The new job cannot start from another job's checkpoint file, because the other job deletes
+    // that file after its next checkpoint. The file of a savepoint is not deleted in this way.
     return Status(Code::kPreconditionFailed,
                   "the state of 'from' is in a file; make a savepoint of that job and pass it as "
                   "'savepoint'");
@@ -441,9 +441,9 @@ Answer State::run(const Complete& command, const ApplyContext& context) {
       rate_of(command.rows - std::min(command.rows, progress.rows), context.at - since);
   progress.load = command.load;
   job.interruptions = 0;
-  // Forget earlier failures once the job has run for a while. An error with a failure count of zero
-  // can only mean "a sink is full". That error is cleared immediately, because this checkpoint
-  // shows that the sink has room again.
+  // Clear the job's error and failure count once the job has run for kRanWell. The error "a sink is
+  // full", the only one with a failure count of zero, is cleared at once: this checkpoint shows
+  // that the sink has room again.
   if (job.course.failures == 0 || context.at - job.course.started_at > kRanWell) {
     job.course.failures = 0;
     job.course.error = {};
@@ -471,7 +471,8 @@ void State::save_report(const Address& job, const Complete& command, Stamp at) {
   Report report;
   (void)find(Kind::kReport, job, report);
   auto& checkpoints = report.checkpoints;
-  // A worker knows how long a checkpoint took only afterwards, and reports it with the next one.
+  // The command carries the duration of the previous checkpoint, because a worker knows a
+  // checkpoint's duration only after that checkpoint is complete.
   if (!checkpoints.empty()) {
     checkpoints.back().took = command.load.checkpoint_time;
   }
@@ -504,8 +505,8 @@ Duration State::pause_after(uint64_t failures) {
   return kFirstPause * (int64_t{1} << std::min(failures - 1, kDoublingsMax));
 }
 
-// Used when a job must restart through no fault of its own. It goes ahead of the waiting jobs, so
-// that it gets the next free worker slot.
+// Puts the job at the front of the pool's queue, so that it gets the next free worker slot. This is
+// for jobs that must restart although they have not failed.
 void State::wait_in_front(std::string_view pool, JobRecord& job,
                           const ApplyContext& context) const {
   wait_again(job, context, {});
@@ -514,9 +515,9 @@ void State::wait_in_front(std::string_view pool, JobRecord& job,
   }
 }
 
-// Requeues a job after its worker was lost or has handed it back. Usually the job is not to blame.
-// But if this happens repeatedly without a checkpoint in between, the job may be crashing its
-// workers, which also interrupts their other jobs. It is then restarted with a backoff.
+// Requeues a job whose worker was lost or has handed the job back. Normally the job restarts at
+// once. After repeated interruptions without a checkpoint in between, the job restarts with a
+// backoff, because it may be crashing its workers and so interrupting other jobs.
 void State::interrupt(std::string_view pool, JobRecord& job, const ApplyContext& context) const {
   ++job.interruptions;
   if (job.interruptions <= kInterruptionsFree) {
@@ -673,9 +674,9 @@ std::vector<std::string_view> State::needed_places(const Address& job) const {
   return places;
 }
 
-// If job B was started from the state of job A, B refers to A's state file. B needs that file until
-// it completes a checkpoint of its own. A savepoint of B that was taken before that checkpoint
-// needs the file too.
+// Fails if another job still needs the state file `place` of the job `owner`. If job B was started
+// from the state of job A, B refers to A's state file. B needs that file until it completes a
+// checkpoint of its own. A savepoint of B that was taken before that checkpoint needs the file too.
 Status State::check_unused(const Address& owner, std::string_view place) const {
   for (const Kind kind : {Kind::kCheckpoint, Kind::kSavepoint}) {
     const std::string prefix = key_of(kind, {owner.pool, {}});

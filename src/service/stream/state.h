@@ -7,7 +7,7 @@
 //   1. A job has one attempt at a time. Commands with the token of another attempt are rejected.
 //   2. Checkpoints of a job are numbered without gaps, and an attempt starts from the newest one.
 //   3. The worker of a running job is registered.
-//   4. due_ contains exactly the ends of worker leases and of backoffs after failures.
+//   4. due_ has one timer for each worker's lease and each failed job's backoff, and no others.
 #pragma once
 
 #include <cstdint>
@@ -48,9 +48,11 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   State() : State(Options{}) {}
   explicit State(const Options& options) : bytes_max_(options.bytes_max) {}
 
-  // REQUIRES: the command passed check(). The views of the answer are valid until the next apply().
+  // String views in the answer are valid until the next apply(). REQUIRES: the command passed
+  // check().
   [[nodiscard]] Answer apply(const Command& command, const ApplyContext& context);
-  // REQUIRES: the query passed check(). The answer's views are valid until the next apply().
+  // String views in the answer are valid until the next apply(). REQUIRES: the query passed
+  // check().
   [[nodiscard]] Answer query(const Query& query, Stamp now) const;
   // Returns the number of jobs of the pool that wait for a worker.
   [[nodiscard]] uint64_t ready(std::string_view pool) const;
@@ -95,7 +97,8 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   Answer answer(const Stats& query) const;
   Answer answer(const GetState& query) const;
 
-  // Reads a record; returns false if there is none. Its views are valid until the table changes.
+  // Reads a record, or returns false if there is none. String views in `record` are valid until the
+  // table changes.
   template <class Record>
   [[nodiscard]] bool find(Kind kind, const Address& address, Record& record) const;
   // Reads the job's record. Fails with lease_lost unless the command has the fencing token and the

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// The verbs of the stream service. The encoding of a verb contains its index in the variant, so new
-// alternatives must be appended.
+// The commands and queries ("verbs") of the stream service. A verb is encoded with its index in a
+// std::variant below, so new verbs must be added at the end of their variant.
 #pragma once
 
 #include <variant>

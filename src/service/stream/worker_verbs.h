@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// The verbs of workers, which are processes that run jobs. A worker does three things in parallel:
+// The requests (verbs) that workers send to the cluster. A worker is a process that runs stream
+// jobs. A worker does three things in parallel:
 //
 //   take      waits for a job while it has a free slot
 //   beat      a heartbeat, several times per lease; the response lists the jobs it should run
@@ -86,11 +87,12 @@ struct Complete {
       .text = "Number of the checkpoint: one more than the previous one.",
       .example = "3"};
   static constexpr Rule kPlace = {.max = limits::kStreamPlaceBytesMax,
-                                  .text = "Location of the state file, if `state` is not given."};
-  static constexpr Rule kState = {.max = limits::kStreamStateBytesMax, .text = "The state."};
+                                  .text = "Where the job's state is stored, if not in `state`."};
+  static constexpr Rule kState = {.max = limits::kStreamStateBytesMax,
+                                  .text = "The job's state at this checkpoint."};
   static constexpr Rule kBytes = {.text = "Size of the state in bytes."};
   static constexpr Rule kRows = {.text = "Rows read so far."};
-  static constexpr Rule kEventTime = {.text = "Event time so far, in microseconds since 1970."};
+  static constexpr Rule kEventTime = {.text = "Event time reached, in microseconds since 1970."};
   static constexpr Rule kSteps = {
       .max = limits::kStreamMetricsMax,
       .text =
@@ -238,8 +240,8 @@ struct Leave {
   bool operator==(const Leave&) const = default;
 };
 
-// A heartbeat. It is not logged; the leader records in memory that the worker is alive. not_found
-// means that the worker has expired and lost its jobs.
+// A worker's heartbeat. The leader records it in memory, not in the Raft log. It fails with
+// not_found if the worker's lease has expired, in which case the worker has lost its jobs.
 struct Beat {
   using Answer = Beaten;
   static constexpr bool kIsHeartbeat = true;
@@ -258,7 +260,8 @@ struct Beat {
   bool operator==(const Beat&) const = default;
 };
 
-// Processes the leases and backoffs that are due at or before `through`. The leader proposes it.
+// The leader proposes this command to handle the timers that are due at or before `through`. It
+// renews or expires the leases of workers, and ends the retry backoff of jobs.
 struct RunDue {
   using Answer = Ran;
   Stamp through = {};

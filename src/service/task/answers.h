@@ -102,8 +102,8 @@ struct TaskResult {
                                     .omit_default = true};
   static constexpr Rule kVerdict = {
       .text =
-          "passed, skipped, expected_failure, unexpected_pass, failed, crashed, timed_out, or lost "
-          "if the worker could not finish the task.",
+          "passed, skipped, expected_failure, unexpected_pass, failed, crashed, timed_out or lost. "
+          "The verdict lost means that the worker could not finish the task.",
       .example = R"("passed")"};
   static constexpr Rule kDuration = {
       .text = "How long the task ran.", .example = R"("12ms")", .omit_default = true};
@@ -214,7 +214,7 @@ struct Counts {
                                       .metric = "cancelled_tasks"};
   static constexpr Rule kNotRun = {.text = "Tasks that were not run because a dependency failed.",
                                    .metric = "not_run_tasks"};
-  static constexpr Rule kFlaky = {.text = "Tasks that passed after they had failed.",
+  static constexpr Rule kFlaky = {.text = "Tasks that failed, then passed on a retry.",
                                   .metric = "flaky_tasks"};
   static constexpr Rule kAttempts = {
       .text = "Attempts started: each assignment of a task to a worker counts as one.",
@@ -223,7 +223,7 @@ struct Counts {
   static constexpr Rule kExpired = {
       .text = "Task attempts whose worker was lost.", .metric = "attempts_lost", .counter = true};
   static constexpr Rule kSuperseded = {
-      .text = "Results that came too late to count.", .metric = "superseded", .counter = true};
+      .text = "Late results that set no verdict.", .metric = "superseded", .counter = true};
 
   uint64_t blocked = 0;
   uint64_t waiting = 0;
@@ -437,7 +437,7 @@ struct EventPage {
 };
 
 struct Submitted {
-  static constexpr Rule kFirst = {.text = "The position of the first of these tasks in the run."};
+  static constexpr Rule kFirst = {.text = "The position in the run of the request's first task."};
   uint64_t first = 0;
   uint64_t added = 0;
   uint64_t known = 0;  // tasks that were skipped because an earlier request had added them

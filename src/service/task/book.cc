@@ -122,8 +122,8 @@ void Run::charge(const Submit::Task& task, Duration worked, Duration before) {
   stand();
 }
 
-// The tasks of a batch share a process: the first one reserves the resources, and the last one
-// releases them.
+// Records that a task is running on a worker. The tasks of a batch share one process, so only the
+// first task reserves resources. vacate() releases the resources when the last task ends.
 void Run::occupy(TaskNumber task, const Try& attempt, const Shape& shape) {
   Worker& worker = pool->workers.find(attempt.worker)->second;
   Batch& batch = worker.batches[{number, attempt.token}];
@@ -154,8 +154,9 @@ void Run::vacate(TaskNumber task, const Try& attempt) {
   worker.batches.erase(batch);
 }
 
-// `record` owns its strings, and copies them only when it is constructed. So it is rebuilt as a
-// whole here. Assigning only the field `reason` would store a view that later dangles.
+// Sets the run's outcome and its reason, unless the run already has an outcome. `record` is rebuilt
+// because it copies strings only on construction. Assigning to its field `reason` would store a
+// view that later dangles.
 void Run::stop(RunOutcome outcome, std::string_view reason) {
   if (record->outcome != RunOutcome::kNone) {
     return;

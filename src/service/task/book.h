@@ -88,9 +88,9 @@ struct Turn {
 // that have not run yet have the empty key.
 using Line = std::map<std::string, std::set<Turn>, std::less<>>;
 
-// Follower: a task that depends on another task. `needs_success` is cached here. Otherwise the
-// dependent task would have to be decoded each time one of its dependencies ends, which would take
-// minutes in a run with a thousand dependencies per task.
+// Follower: a task that depends on another task. `needs_success` is a copy from the dependent
+// task's record. Without the copy, that record would be decoded each time a dependency ends, which
+// would take minutes in a run with a thousand dependencies per task.
 struct Follower {
   TaskNumber task = {};
   bool needs_success = false;
@@ -112,7 +112,8 @@ struct Run {
   std::map<TaskNumber, std::vector<Follower>> followers = {};
   // Tasks that will not run, because a required dependency has failed.
   std::set<TaskNumber> doomed = {};
-  // Ended tasks, by the sequence number of their last change. The query Events reads this.
+  // The tasks that have ended, keyed by the sequence number of their last change. This index serves
+  // the Events query.
   std::map<Sequence, TaskNumber> ended = {};
   std::map<Sequence, TaskNumber> changed = {};  // like `ended`, for unfinished tasks
   // Attempts (task and token) that were cancelled or timed out, but whose processes may still be
@@ -121,15 +122,17 @@ struct Run {
   // The workers that have declared themselves unable to execute this run's tasks. The key is the
   // worker's name, and the value is the id of the worker process that said so.
   std::map<std::string, Sequence, std::less<>> unfit = {};
-  // A run has up to two timers in the timer queue (Due): one at `deadline`, and one for pending
-  // cleanup if `has_work` is set. Runs::schedule() needs these fields to remove the old timers.
+  // These two fields record which timers the run has in the timer queue (Due), so that
+  // Runs::schedule() can remove outdated timers. One timer fires at `deadline`. If `has_work` is
+  // set, another timer triggers the run's pending cleanup.
   Stamp deadline = Stamp::never();
   bool has_work = false;
   bool stands = false;  // true while the run is in the scheduling queue (Pool::order)
   bool is_touched = false;
 
   // stand_in_line() adds a task to the run's queues of waiting tasks (`lines`), and leave_line()
-  // removes it. No method of Run changes the table, so views into the table stay valid.
+  // removes the task. A Task points into the table. It stays valid across calls of Run's methods,
+  // because they never change the table.
   void stand_in_line(const Task& task, Shape& shape);
   void leave_line(const Task& task, Shape& shape);
   // stand() adds the run to the scheduling queue (Pool::order), and stand_down() removes it. The
@@ -137,8 +140,9 @@ struct Run {
   // changing either.
   void stand();
   void stand_down();
-  // Adds `worked` to the worker time that the run has used (RunRecord::served), which determines
-  // its fair share. `before` is an earlier charge for the same task, and is subtracted.
+  // Adds `worked` to the run's used worker time (RunRecord::served), on which fair scheduling is
+  // based. A task is charged an estimate when it starts. To correct the estimate later, pass it as
+  // `before`, which is subtracted.
   void charge(const Submit::Task& task, Duration worked, Duration before);
   // occupy() reserves the worker resources and the locks of an attempt; vacate() releases them.
   void occupy(TaskNumber task, const Try& attempt, const Shape& shape);
@@ -164,16 +168,16 @@ struct Run {
   return !run.record->dropped && !task.none() && task.value() <= run.record->tasks;
 }
 
-// Batch: tasks that were leased with one token. They share a process, so together they use the
-// resources of one task.
+// Batch: tasks that a worker has leased together, under the same attempt token. They run in one
+// process, so the whole batch reserves only the resources of a single task.
 struct Batch {
   const Shape* shape = nullptr;
   uint64_t lease = 0;  // counts the leases granted to this worker; see Try::lease
   std::set<TaskNumber> tasks = {};
 };
 
-// Room: the sort key that decides which worker in push mode gets tasks first. It is the worker with
-// the most free processors.
+// Room: the sort key for workers in push mode, to which the cluster assigns tasks without being
+// asked. The worker with the most free processors gets tasks first.
 struct Room {
   // Bitwise NOT of the number of free processors, so that the idlest worker sorts first.
   uint64_t busy = 0;
@@ -250,8 +254,9 @@ struct Pool {
   uint64_t runs = 0;  // includes dropped runs that are not yet purged
   uint64_t cpu = 0;   // processors of all workers together
 
-  // shape_of() finds or adds the entry of `shapes` with the task's resource requirements. release()
-  // drops one reference to the entry, and removes it after the last.
+  // Tasks with the same resource requirements share one reference-counted entry of `shapes`.
+  // shape_of() finds or adds the task's entry. release() drops a reference, and removes the entry
+  // when no reference is left.
   [[nodiscard]] Shape& shape_of(const Submit::Task& task);
   void release(Shape& shape);
   // Sets how many processors the tasks of a worker use.

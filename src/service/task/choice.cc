@@ -15,8 +15,8 @@ namespace {
 // The maximum expected duration of a batch of tasks. With longer batches, one worker could still be
 // busy long after the others have finished the run.
 constexpr Duration kBatchDurationMax = Duration::seconds(1);
-// The lower bound for a batch's target duration. Each batch starts a process, and this bound
-// amortizes that cost.
+// The lower bound for a batch's target duration. Each batch starts a process, so shorter batches
+// would spend too much of their time on startup.
 constexpr Duration kBatchLeast = Duration::millis(20);
 // Batches are sized so that the remaining work of a run yields this many batches per processor.
 // They thus get shorter towards the end of the run.
@@ -29,9 +29,8 @@ constexpr uint64_t kRandomPickThreshold = UINT64_MAX / 16;
 // The maximum number of tasks that are examined to fill a batch. The candidates are the tasks that
 // directly follow the batch's first task in the run.
 constexpr uint64_t kNeighboursMax = 256;
-// The maximum total size of the tasks in one batch. Batches are added to a response until it
-// exceeds kScanBytesMax, so it can overshoot by one batch, and must then still fit into a network
-// frame.
+// The maximum total size of the tasks in one batch. Batches are added to a response until its size
+// exceeds kScanBytesMax. So kScanBytesMax plus one batch must fit into a network frame.
 constexpr size_t kBatchBytesMax = limits::kScanBytesMax / 2;
 
 bool others_could_run(const Pool& pool, const Run& run, const Worker& worker, const Needs& needs) {
@@ -107,7 +106,8 @@ bool has_work(const Book& book, const Worker& worker) {
   return has_any;
 }
 
-// A batch consists of neighbouring tasks, because these tend to share expensive setup.
+// Builds a batch from the chosen task and the tasks that follow it in the run. Consecutive tasks
+// tend to share expensive setup.
 std::vector<TaskNumber> batch_of(const Book& book, const Choice& choice, size_t max) {
   std::vector<TaskNumber> batch = {choice.task};
   if (choice.shape->needs.family.empty() || !choice.is_fresh) {

@@ -32,7 +32,8 @@ struct NewLeases {
 [[nodiscard]] std::optional<Choice> choose(const Book& book, const Worker& worker);
 // Returns true if choose() would find a task for the worker.
 [[nodiscard]] bool has_work(const Book& book, const Worker& worker);
-// Returns the chosen task and later tasks that may share its process, at most `max` in total.
+// Returns a batch of at most `max` tasks that the worker can run in one process. The batch has the
+// chosen task, followed by later tasks of the same run.
 [[nodiscard]] std::vector<TaskNumber> batch_of(const Book& book, const Choice& choice, size_t max);
 
 // Returns how many bytes a task adds to the response for a worker. The data that the tasks of a run
@@ -42,7 +43,8 @@ struct NewLeases {
 // Returns the worker's attempts whose lease number is larger than `after`, as many as fit into one
 // response. Cancelled attempts are left out.
 [[nodiscard]] NewLeases leased_after(const Book& book, const Worker& worker, Sequence after);
-// Builds the response that hands these leases to the worker. It contains views into the table.
+// Builds the response that hands the leased tasks to the worker. The response contains string views
+// into the state machine's table.
 [[nodiscard]] Taken taken_of(const Book& book, const NewLeases& leases);
 
 }  // namespace quorate::service::task

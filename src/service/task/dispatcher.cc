@@ -9,8 +9,9 @@
 
 namespace quorate::service::task {
 
-// A process that registers under an existing name inherits the attempts of the previous process.
-// Its first Take lists the attempts that it really holds, and all others are then requeued.
+// Registers a worker. If the name is already registered, the new process inherits the task attempts
+// of the old process. The new process lists the attempts that it really has in its first Take
+// command, and the other inherited attempts are then requeued.
 Answer Dispatcher::run(const Register& command, const ApplyContext& context) {
   const Worker* const before = book_.find_worker(command.pool, command.worker);
   if (before == nullptr && book_.workers() >= limits::kTaskWorkersMax) {
@@ -102,8 +103,9 @@ std::vector<Attempt> Dispatcher::lease_batch(const Choice& choice, Worker& worke
   return given;
 }
 
-// Serves the workers with the most free processors first. One pass is enough: leasing only uses up
-// tasks and resources, so a worker that gets nothing now would get nothing in a second pass.
+// Leases waiting tasks to the pool's workers, beginning with the worker that has the most free
+// processors. One pass is enough: leasing only uses up tasks and resources, so a worker that gets
+// nothing now would get nothing in a second pass.
 void Dispatcher::push(std::string_view pool_name, const ApplyContext& context) {
   const Pool* const found = book_.find_pool(pool_name);
   if (found == nullptr || found->order.empty() || found->rooms.empty()) {
@@ -252,9 +254,9 @@ void Dispatcher::run_due(Worker& worker, const RenewedLeases& renewed,
   remove(worker, context);
 }
 
-// Removes the worker, requeues its tasks, and returns how many tasks it had. An attempt may be
-// cancelled during the loop, because losing one attempt can fail its whole run. So each iteration
-// first calls end_stopping(), which handles an attempt that is already cancelled.
+// Removes the worker, requeues its tasks unless they were cancelled, and returns how many tasks it
+// had. A task may become cancelled during the loop: the loss of one task can fail the whole run,
+// which cancels the run's other tasks.
 uint64_t Dispatcher::remove(Worker& worker, const ApplyContext& context) {
   const std::vector<Attempt> lost = worker.attempts();
   for (const Attempt& attempt : lost) {

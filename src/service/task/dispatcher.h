@@ -20,7 +20,8 @@
 
 namespace quorate::service::task {
 
-// The workers whose leases have expired since this process started. This is not replicated.
+// Counts the workers whose leases have expired since this process started. The count is local to
+// this node, and is not replicated.
 struct LostWorkers {
   uint64_t count = 0;
   std::string last_name;
@@ -43,8 +44,9 @@ class Dispatcher {
   // Leases waiting tasks to the workers that have asked to receive tasks without polling
   // (Take::push).
   void push(std::string_view pool_name, const ApplyContext& context);
-  // Called when the stored lease of a worker has expired. If `renewed` says that the leader has
-  // received a heartbeat in time, the lease is extended. Otherwise the worker is removed.
+  // Called when the expiry time in a worker's record has passed. Heartbeats do not update that
+  // record, so the worker may still be alive. Extends the lease if `renewed` shows that the leader
+  // received a heartbeat in time, and removes the worker otherwise.
   void run_due(Worker& worker, const RenewedLeases& renewed, const ApplyContext& context);
   // Restores a kWorker record from a snapshot. Returns false if it is malformed.
   [[nodiscard]] bool restore(const KeyParts& parts, std::string_view record);
@@ -52,9 +54,9 @@ class Dispatcher {
   [[nodiscard]] const LostWorkers& lost_workers() const { return lost_workers_; }
 
  private:
-  // Sets the expiry time of the worker's lease, and reschedules its timer.
+  // Sets the expiry time of the worker's lease, and updates the entry in the timer queue (due_).
   void extend(Worker& worker, Stamp lease_end);
-  // Leases at most `max` tasks that share a process, and returns their attempts.
+  // Leases to `worker` up to `max` tasks that can run in one process. Returns one Attempt per task.
   std::vector<Attempt> lease_batch(const Choice& choice, Worker& worker, size_t max,
                                    const ApplyContext& context);
   void compare_held(const Take& command, Worker& worker, const ApplyContext& context);

@@ -83,7 +83,7 @@ std::string size_text(const Needs& needs) {
 }
 
 // Builds the message for a task whose required labels match no worker. `missing` lists the labels
-// that are absent from every worker. It may be empty, if only the combination is unavailable.
+// that no worker has. The list is empty if each label exists, but no single worker has them all.
 std::string labels_text(const Needs& needs, const std::vector<std::string_view>& missing) {
   if (!missing.empty()) {
     const std::string_view label = missing.front();
@@ -109,8 +109,8 @@ std::string room_text(const Pool& pool, const Needs& needs) {
                                    : "no worker has enough free slots (" + size_text(needs) + ")";
 }
 
-// Truncates the text, because a task may have 64 labels and resources with long names, and a page
-// may have thousands of tasks.
+// Builds the explanation of why a task is waiting. `why` is truncated, because it may name 64 long
+// labels and resources, and one response may list thousands of tasks.
 Holdup holdup_of(std::string why, bool is_stuck) {
   constexpr size_t kBytesMax = 300;
   if (why.size() > kBytesMax) {

@@ -31,8 +31,8 @@ inline constexpr std::string_view kWhyDelayed = "the backoff before a retry has 
 class Holdups {
  public:
   [[nodiscard]] std::vector<Holdup> of(const Run& run);
-  // Explains why the run's tasks with these needs wait. To bound the cost of a query, the text is
-  // empty once kTaskWhySeenMax workers and labels have been examined.
+  // Explains why the run's tasks with the requirements `shape` are waiting. One query may examine
+  // at most kTaskWhySeenMax workers and labels. Beyond that limit, the explanation is empty.
   [[nodiscard]] const Holdup& of(const Run& run, const Shape& shape);
 
  private:

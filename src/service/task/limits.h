@@ -18,8 +18,8 @@ inline constexpr size_t kTaskSharedBytesMax = 256 * 1024;
 inline constexpr size_t kTaskNameBytesMax = 1024;
 // The maximum length of the arguments that are displayed next to a task's name, on one line.
 inline constexpr size_t kTaskArgumentsBytesMax = 256;
-// A task may require at most kTaskNeedsMax locks, as many labels, and as many named resources. It
-// may have at most kTaskAfterMax dependencies. The scheduler checks all of these for each task.
+// kTaskNeedsMax limits the locks, the labels and the named resources that a task requires, each
+// counted separately. kTaskAfterMax limits its dependencies. The scheduler has to check them all.
 inline constexpr size_t kTaskNeedsMax = 64;
 inline constexpr size_t kTaskAfterMax = 1'000;
 // The maximum size of the stored output of a task: its beginning and its end, compressed by the
@@ -33,17 +33,17 @@ inline constexpr size_t kTaskMessageBytesMax = 4 * 1024;
 // The maximum number of tasks that one command may submit or cancel. Each task blocks the event
 // loop for about 10 microseconds.
 inline constexpr size_t kTaskBatchMax = 1'000;
-// The maximum numbers of tasks in a run, and of runs and workers in a group. Every replica keeps
-// all of them in memory.
+// The maximum numbers of tasks per run, runs per Raft group, and workers per Raft group. Every
+// replica keeps all of them in memory.
 inline constexpr uint64_t kTasksOfRunMax = 1'000'000;
 inline constexpr size_t kTaskRunsMax = 100'000;
 inline constexpr size_t kTaskWorkersMax = 10'000;
-// The maximum size of all task records of a group, which must fit into memory and into a snapshot.
-// Beyond this, new tasks and shared data are rejected, and results are stored without their
-// message, output and value.
+// The maximum total size of a group's task records. The records must fit into memory and into a
+// snapshot. At the limit, the group rejects new tasks and new shared data of runs. It still accepts
+// task results, but drops their message, output and return value.
 inline constexpr uint64_t kTaskBytesMax = uint64_t{4} * 1024 * 1024 * 1024;
-// The maximum number of task batches that one command assigns to workers that do not poll
-// (Take::push). Later commands assign the remaining tasks.
+// A worker can have tasks pushed to it instead of polling (Take::push). This is the maximum number
+// of task batches that one command pushes. Later commands assign the remaining tasks.
 inline constexpr uint64_t kTaskPushMax = 1'000;
 // The maximum number of tasks that one worker may hold at a time.
 inline constexpr size_t kTaskHeldMax = 4'096;
@@ -62,8 +62,8 @@ inline constexpr size_t kTaskAfterOfBatchMax = 100'000;
 inline constexpr uint64_t kTaskLossesMax = 10;
 // The maximum number of tasks that depend on one task. All of them are updated when that task ends.
 inline constexpr size_t kTaskFollowersMax = 20'000;
-// The maximum number of tasks that one command cancels, erases or requeues as follow-up work, so
-// that it does not block the event loop. Later commands do the rest.
+// Cancelling, erasing or requeuing many tasks is spread over several commands, to avoid blocking
+// the event loop. This is the maximum number of tasks that each command processes.
 inline constexpr uint64_t kTaskStepMax = 1'000;
 // The maximum number of times that one command checks task requirements (a Shape) against a worker.
 // At the limit the command stops assigning tasks, and the worker gets more with its next Take.

@@ -18,15 +18,17 @@ namespace quorate::service::task {
 using RunNumber = Strong<struct RunNumberTag>;
 // The position of a task in its run, starting at 1.
 using TaskNumber = Strong<struct TaskNumberTag, uint32_t>;
-// An increasing number that identifies a lease (as its fencing token) or an event. It is the index
-// of the current log entry, or the next unused number if one entry needs several.
+// An increasing number that identifies an event or a lease. For a lease, it is the fencing token.
+// It is normally the index of the log entry that is being applied. If that number is already taken,
+// the next unused number is assigned.
 using Sequence = Strong<struct SequenceTag>;
 
 // Identifies one attempt to run a task on a worker. `token` is its fencing token, derived from the
 // index of the log entry that leased the task. Only the result of a task's newest attempt counts.
 // The text form is run-task-token, such as "3-17-4711".
 //
-// Attempts with the same run and token were leased as one batch (see `family` of a task).
+// Attempts with the same run and token were leased as one batch (short tasks with the same `family`
+// name may be sent to a worker together).
 struct Attempt {
   RunNumber run = {};
   TaskNumber task = {};
@@ -96,8 +98,8 @@ enum class Fate : uint8_t {
   kUnknown = 4,     // the run or the attempt no longer exists
 };
 
-// The events that a blocked client can wait for (see Waiters). Each is the first byte of the key
-// that subject_of() builds.
+// The kinds of event that a blocked client can wait for. subject_of() puts one of these letters at
+// the start of the "subject", the string that tells Waiters what the client is waiting for.
 inline constexpr char kTakes = 't';        // tasks that a worker may take
 inline constexpr char kLeases = 'l';       // tasks pushed to a worker after lease number `after`
 inline constexpr char kWaitsForEnd = 'w';  // the end of a run

@@ -63,8 +63,8 @@ struct Wait {
   bool operator==(const Wait&) const = default;
 };
 
-// Lists runs (named sets of tasks), newest first. The pages of all groups are merged by creation
-// time.
+// Lists runs (named sets of tasks), newest first. Each Raft group returns one page of its own runs,
+// and these pages are merged by creation time.
 struct List {
   using Answer = RunPage;
   enum class Which : uint8_t { kAll, kRunning, kFailed, kPassed, kCancelled };
@@ -78,7 +78,7 @@ struct List {
   static constexpr Rule kOfPool = {
       .max = limits::kNameBytesMax, .text = "Only in this pool.", .resource = Resource::kName};
   static constexpr Rule kBefore = {
-      .text = "Only runs created before this time, in milliseconds (created_at_ms)."};
+      .text = "Only runs created before this Unix time in milliseconds (created_at_ms)."};
   static constexpr Rule kWhich = {
       .text =
           "Which runs to list: all, running, failed, passed or cancelled (default: all). `failed` "
@@ -143,8 +143,9 @@ struct Results {
 };
 
 // Lists the tasks of a run that changed after the sequence number `after`. Each task appears once,
-// with its newest state, ordered by its last change. A client that always continues after the last
-// number it has seen, at any node, therefore sees the end of each task exactly once.
+// with its newest state, ordered by its last change. To follow a run, a client passes the last
+// number that it has received as `after`. It then sees each task end exactly once, even if it
+// switches nodes.
 struct Events {
   using Answer = EventPage;
   static constexpr Verb kVerb = {
@@ -223,16 +224,15 @@ struct Workers {
   bool operator==(const Workers&) const = default;
 };
 
-// Lists for each task of a run which attempt decided its verdict (Proof). The list is built from
-// the task records, so a client can use it to verify the run's counters. A run is consistent if it
-// has ended, every task has a verdict, and both `submitted` and `ended` equal the number of listed
-// tasks.
+// Lists the tasks of a run, each with the attempt that decided its verdict. A client can use the
+// list to verify the run's counters. Once the run has ended, every task must have a verdict, and
+// the counters `submitted` and `ended` in the response must both equal the number of tasks.
 struct Audit {
   using Answer = ProofPage;
   static constexpr Verb kVerb = {.name = "audit",
                                  .text =
-                                     "Show for each task which attempt decided its verdict, and "
-                                     "the log entries that recorded this.",
+                                     "List each task with the attempt that decided its verdict, "
+                                     "and the log entries of that attempt.",
                                  .rights = rights::kRead,
                                  .http = "GET /v1/runs/{run...}/audit",
                                  .reply = "tasks"};
@@ -260,7 +260,7 @@ struct History {
       .reply = "tests"};
   static constexpr Rule kSuite = {.min = 1,
                                   .max = limits::kNameBytesMax,
-                                  .text = "Name of the suite, as set in its runs.",
+                                  .text = "The suite name that the runs were created with.",
                                   .example = R"("backend")",
                                   .resource = Resource::kName};
   static constexpr Rule kFlaky = {

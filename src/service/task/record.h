@@ -53,8 +53,8 @@ struct KeyParts {
 
 [[nodiscard]] std::string totals_key();
 [[nodiscard]] std::string worker_key(std::string_view pool, std::string_view name);
-// Returns the table key of a kRun or kShared record. For kUnfit and kTask, returns the common
-// prefix of the run's records of that kind.
+// For kRun and kShared, returns the table key of the run's record. A run can have many records of
+// the kinds kUnfit and kTask, so for these kinds the result is a key prefix.
 [[nodiscard]] std::string run_key(Kind kind, RunNumber run);
 [[nodiscard]] std::string unfit_key(RunNumber run, std::string_view worker);
 [[nodiscard]] std::string task_key(RunNumber run, TaskNumber task, Part part);
@@ -71,7 +71,8 @@ struct Totals {
   uint64_t attempts = 0;
   uint64_t attempts_lost = 0;
   uint64_t superseded = 0;
-  // The table key at which the next search for a test history to evict starts; see Suites::hand().
+  // When too many test histories are stored, a scan picks one to evict. The next scan starts at
+  // this table key; see Suites::hand().
   std::string_view hand = {};
   static void fields(auto& self, auto& io) {
     io("last_run", self.last_run);
@@ -184,7 +185,8 @@ struct RunRecord {
 };
 
 struct UnfitRecord {
-  // The worker process that refused the run. The refusal ends when the worker registers again.
+  // The registration number of a worker that has declared itself unable to execute this run's
+  // tasks. The worker becomes eligible again when it registers with a new number.
   Sequence instance = {};
   std::string_view text = {};
   static void fields(auto& self, auto& io) {

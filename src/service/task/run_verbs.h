@@ -64,7 +64,7 @@ struct Plan {
       .text = "Remove the run this long after it has ended (default: 1d).", .example = R"("1d")"};
   static constexpr Rule kSuite = {
       .max = limits::kNameBytesMax,
-      .text = "Record the duration of each task in the suite with this name; empty: do not record.",
+      .text = "Name of the suite under which task durations are recorded; empty: do not record.",
       .example = R"("backend")"};
   static constexpr Rule kShared = {
       .max = limits::kTaskSharedBytesMax,
@@ -137,8 +137,8 @@ struct Submit {
                                      .example = "0"};
     static constexpr Rule kSlots = {.max = limits::kTaskNeedsMax,
                                     .text =
-                                        "Other resources that the task needs, such as GPUs, by the "
-                                        "names that workers register."};
+                                        "Other resources that the task needs, such as GPUs. Use "
+                                        "the resource names that the workers have registered."};
     static constexpr Rule kLocks = {
         .max = limits::kTaskNeedsMax,
         .text = "Lock names. Tasks of a pool that share a lock never run at the same time.",
@@ -156,7 +156,7 @@ struct Submit {
         .each = &kPosition};
     static constexpr Rule kNeeds = {
         .max = limits::kTaskAfterMax,
-        .text = "Earlier tasks that must have succeeded: otherwise this one is not run.",
+        .text = "Positions of earlier tasks. This task runs only if all of them succeed.",
         .each = &kPosition};
     static constexpr Rule kExpected = {.text =
                                            "Expected duration (default: estimated from the suite's "
@@ -274,8 +274,8 @@ struct Configure {
   bool operator==(const Configure&) const = default;
 };
 
-// Cancels a run, or some of its tasks. The results of running attempts are ignored from now on, and
-// their workers are told to stop them in the next heartbeat response.
+// Cancels a run, or some of its tasks. If a cancelled task is running, its result is ignored, and
+// the next heartbeat response tells its worker to stop the task.
 struct Cancel {
   using Answer = Cancelled;
   static constexpr Verb kVerb = {.name = "cancel",
@@ -315,9 +315,9 @@ struct Cancel {
   bool operator==(const Cancel&) const = default;
 };
 
-// Runs finished tasks again. They are copied to a new run, because a verdict is final: clients and
-// dependent tasks may have acted on it. The name of the new run begins with that of the old one, so
-// the same access rights cover it.
+// Runs finished tasks again by copying them to a new run. Their old verdicts must not change,
+// because clients and dependent tasks may have acted on them. The new run's name has the old run's
+// name as a prefix, so the same access rights apply to both runs.
 struct Rerun {
   using Answer = Retried;
   static constexpr bool kMayGrow = true;

@@ -31,9 +31,9 @@ size_t size_of_task(const Submit::Task& task) {
   return kRest + task.name.size() + task.payload.size() + task.arguments.size();
 }
 
-// Returns the name of the timer that triggers a run's pending cleanup. Each timer is named by a
-// table key, and the run's own key already names its deadline timer. So this timer uses the key of
-// the run's shared data.
+// Returns the name of the timer that triggers a run's pending cleanup. A timer's name is a table
+// key. The key of the run's record already names the deadline timer, so the cleanup timer borrows
+// another key of the same run: the key of its shared data.
 std::string work_item(RunNumber run) { return run_key(Kind::kShared, run); }
 
 Stamp end_of_time(const RunRecord& run) {
@@ -79,8 +79,9 @@ void finish_if_done(Run& run, const ApplyContext& context) {
 
 // ---- submitting ---------------------------------------------------------------------------------
 
-// A client may repeat a submission. Tasks whose positions are already taken are skipped and counted
-// as `known`.
+// Adds tasks to a run, and creates the run if necessary. A client may safely repeat a submission:
+// if the run already has a task at a position, the submitted task is skipped and counted as
+// `known`.
 Answer Runs::run(const Submit& command, const ApplyContext& context) {
   const Run* const before = book_.find_run(command.pool, command.run);
   const uint64_t there = before == nullptr ? 0 : before->record->tasks;
@@ -99,8 +100,8 @@ Answer Runs::run(const Submit& command, const ApplyContext& context) {
   configure(run, command.plan);
   if (!run.stands) {
     // Fair scheduling prefers the run that has used the least worker time. A run that had no
-    // waiting tasks has fallen behind, and would starve the other runs until it caught up. So its
-    // usage is raised to the lowest usage among the runs of the same priority.
+    // waiting tasks may have used far less than the others, and would now starve them. So raise its
+    // usage to the lowest usage among the competing runs of the same priority.
     const uint64_t rank = run.rank();
     const auto turn = run.pool->order.lower_bound({.rank = rank});
     if (turn != run.pool->order.end() && turn->rank == rank) {
@@ -268,7 +269,7 @@ Answer Runs::run(const Rerun& command, const ApplyContext& context) {
   if (const FieldError error = submit.error(); error.code != Code::kOk) {
     return Status(error.code, std::string(error.text));
   }
-  // The tasks are copied, because they point into the table, which is about to change.
+  // Copy `submit`, because its tasks point into the table, which run() is about to change.
   const Answer answer = run(*OwnedVerb<Submit>(submit), context);
   return std::holds_alternative<Status>(answer)
              ? answer
@@ -350,8 +351,9 @@ void Runs::drop(Run& run, const ApplyContext& context) {
 
 // ---- incremental work --------------------------------------------------------------------------
 
-// A dropped run is kept while a worker may still be running one of its tasks, because that attempt
-// holds resources and locks.
+// Advances a run after a change: ends the tasks that can no longer run, and finishes the run if it
+// is done. A dropped run is deleted, but only when no worker can still be running one of its tasks,
+// because such a task holds resources and locks.
 void Runs::work(Run& run, const ApplyContext& context) {
   book_.bump_wake_count();
   ++run.pool->changes;

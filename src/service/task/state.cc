@@ -22,7 +22,7 @@ Answer State::apply(const Command& command, const ApplyContext& context) {
 }
 
 // Any command may add a task or free resources, so every successful command ends by assigning tasks
-// to the workers that do not poll (Take::push).
+// to the workers in push mode, which receive tasks without polling (Take::push).
 template <class V>
 Answer State::run(const V& command, const ApplyContext& context) {
   Answer answer;
@@ -424,8 +424,8 @@ Answer answer(const Book& book, const Events& query) {
   return page;
 }
 
-// The list is built from the task records, independently of the run's counters, so that clients can
-// use it to verify those counters.
+// Lists the tasks of a run with their verdicts, for an audit. The list is built from the task
+// records and not from the run's counters, so that clients can use it to verify those counters.
 Answer answer(const Book& book, const Audit& query) {
   const Run* const run = book.find_run(query.pool, query.run);
   if (run == nullptr) {
@@ -554,8 +554,8 @@ Answer State::query(const Query& query, Stamp) const {
   return std::visit(answer_one, query);
 }
 
-// If the run or worker no longer exists, the waiting client is woken too, so that it gets the
-// error.
+// Returns nonzero if a client that waits on `subject` (a run or a worker) should be woken. A
+// subject that no longer exists counts as ready, so that the client gets an error.
 uint64_t State::ready(std::string_view subject) const {
   Reader reader(subject);
   const auto kind = static_cast<char>(reader.u8());

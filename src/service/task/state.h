@@ -5,14 +5,14 @@
 // command, timer and restored record to the right one. A component uses only those in lower rows:
 //
 //   Dispatcher       the commands of workers, and scheduling (choice.h)
-//   Runs             the commands on runs, and their incremental work
+//   Runs             the commands on runs; long ones, such as cancelling, proceed in steps
 //   Tasks            the life cycle of one task
 //   Book    Suites   pools, runs and workers in memory; the durations of tests
 //   Table   Due      the records, and their timers
 //
 // Invariants:
 //   1. A rejected command changes nothing.
-//   2. The book, the suites and the timers can be derived from the table.
+//   2. The contents of Book, Suites and Due can be rebuilt from the Table.
 #pragma once
 
 #include <cstdint>

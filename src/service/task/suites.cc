@@ -14,8 +14,8 @@ constexpr int kForgetAmong = 16;
 
 }  // namespace
 
-// A failed test may have ended early, so its duration is ignored if the test already has an
-// average.
+// Updates a test's statistics with one outcome. A failed test may have ended early, so a failure
+// does not change the test's expected duration, unless this is its first run.
 void Suites::remember(const std::string& key, const Outcome& outcome, Stamp at) {
   const auto before = table_.find(key);
   TestRecord test = before.has_value() ? parsed<TestRecord>(*before) : TestRecord();

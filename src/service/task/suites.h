@@ -41,7 +41,8 @@ class Suites {
   [[nodiscard]] HistoryPage page(const History& query) const;
   [[nodiscard]] size_t size() const { return tests_; }
   // Returns the table key at which the next eviction scan starts, like the hand in the CLOCK
-  // algorithm. All replicas must evict the same test, so it is stored in the Totals record.
+  // algorithm. The key is replicated in the Totals record, so that all replicas evict the same
+  // test.
   [[nodiscard]] const std::string& hand() const { return hand_; }
 
  private:

@@ -14,7 +14,8 @@ namespace {
 
 // The duration that is assumed for a task without an estimate.
 constexpr Duration kUnknownTime = Duration::millis(100);
-// The backoff before a retry doubles up to this limit. A longer initial backoff is used as it is.
+// The backoff before a retry doubles with each failure, up to this limit. If the configured initial
+// backoff already exceeds the limit, it is neither doubled nor shortened.
 constexpr Duration kPauseMax = Duration::seconds(3'600);
 // One command may cancel at most kTaskStepMax tasks. A task with many dependencies takes longer to
 // decode, so every kOthersPerStep dependencies count as one more task towards that limit.
@@ -152,10 +153,10 @@ void Tasks::wait_or_block(Run& run, const Task& task, Shape& shape) {
     return;
   }
   ++run.record->counts.blocked;
-  // Add the task to `followers` even if one of its dependencies has failed and it can never run.
-  // The length of these lists is checked against a limit, so it must be equal on all replicas. A
-  // replica that added the task before the failure still lists it, so a replica that restores a
-  // snapshot after the failure must list it too.
+  // `followers` lists the dependents of each task. Its lists count against a limit, so they must be
+  // equally long on all replicas. Therefore add this task even if a dependency has already failed.
+  // If we skipped it, a replica that restores a snapshot after the failure would have shorter lists
+  // than a replica that added the task before the failure.
   for (const auto& [other, needs_success] : others) {
     run.followers[other].push_back({task.number, needs_success});
   }
@@ -166,7 +167,8 @@ void Tasks::wait_or_block(Run& run, const Task& task, Shape& shape) {
   }
 }
 
-// Updates the tasks that wait for a task that has ended.
+// Updates the dependents of the task `ended`. A dependent is queued once all its dependencies have
+// ended. If `ended` did not succeed, dependents that required its success will never run.
 void Tasks::release_followers(Run& run, TaskNumber ended, bool is_success) {
   const auto found = run.followers.find(ended);
   if (found == run.followers.end()) {
@@ -242,8 +244,8 @@ void Tasks::lease(Run& run, TaskNumber number, const Worker& worker, Sequence to
   Course next = task.course;
   next.state = TaskState::kRunning;
   ++next.tries;
-  // The attempt's token doubles as the event number of this change. The tasks of a batch share a
-  // token, so all but the first need a new number.
+  // Each change of a task needs a unique sequence number, and the attempt's token can serve as that
+  // number. But the tasks of a batch share a token, so all except the first get a new number.
   next.changed = run.changed.contains(token) ? run.next_sequence(context) : token;
   next.until = result_deadline(task.spec, context.at);
   next.last = {.token = token,
@@ -267,8 +269,8 @@ Fate Tasks::record_result(Run& run, const Task& task, const Try& result,
   next.losses += is_lost ? 1 : 0;
   next.failures += has_failed ? 1 : 0;
   run.record->counts.attempts_lost += is_lost ? 1 : 0;
-  // Mark the totals as dirty even if no worker was lost: they also store the eviction cursor of the
-  // test history, which suites_.remember() below may move.
+  // touch_totals() marks the record of totals as dirty. That is needed even if no worker was lost:
+  // the record also holds the test history's eviction cursor, which suites_.remember() may move.
   book_.touch_totals().attempts_lost += is_lost ? 1 : 0;
   const TaskNumber number = task.number;
   const uint64_t retries = task.spec.retries.value_or(settings.retries);
@@ -409,9 +411,9 @@ bool Tasks::resume(Run& run, const Attempt& attempt, const Worker& worker,
   next.changed = run.next_sequence(context);
   next.until = result_deadline(task.spec, next.last.started_at);
   next.last.verdict = Verdict::kNone;
-  // The worker has registered again, which restarted the numbering of its leases. Renumber this
-  // lease too: the worker fetches the leases after the largest number that it has seen, so the old,
-  // larger number would make it skip new leases.
+  // The worker has registered again, so the numbering of its leases has restarted. Give this lease
+  // a current number. The worker fetches only leases above the largest number that it has seen, so
+  // the old, larger number would make the worker skip new leases.
   next.last.lease = worker.record->leases;
   change(run, task, next);
   return true;
@@ -464,7 +466,7 @@ Fate Tasks::report(Run& run, const TaskResult& result, const ApplyContext& conte
   return Fate::kSuperseded;
 }
 
-// Returns the text, or an empty one if the table has no room for it.
+// Returns `text`, or "" if storing it would exceed the size limit of the state machine's table.
 std::string_view Tasks::fitting(std::string_view text) const {
   return book_.has_room(text.size()) ? text : std::string_view();
 }

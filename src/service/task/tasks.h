@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 // Tasks: the life cycle of a single task, from submission through its attempts to its verdict. Only
-// this class writes task records, and it keeps the book and the timers consistent with them. After
-// a change, the caller must call Runs::work(), or at least touch the run. Invariants:
+// this class writes task records. It keeps the in-memory indexes (Book) and the timers consistent
+// with those records. After a change, the caller must call Runs::work(), or at least mark the run
+// as dirty with Book::touch(). Invariants:
 //
 //   1. Only the result of a task's newest attempt counts, and only once. The attempts of a task
 //      have distinct tokens.
@@ -51,7 +52,8 @@ class Tasks {
   // Releases the resources and locks that a cancelled or timed-out attempt kept until its process
   // exited. Returns false if the attempt is not in Run::stopping.
   [[nodiscard]] bool end_stopping(Run& run, const Attempt& attempt);
-  // Handles the end of a task's backoff, or the deadline for the result of its attempt.
+  // Called when a task's timer fires. A task in backoff becomes ready to run again. For a running
+  // task, the current attempt is recorded as timed out.
   void run_due(Run& run, TaskNumber number, const ApplyContext& context);
   // Restores a kTask record from a snapshot. Returns false if it is malformed.
   [[nodiscard]] bool restore(const KeyParts& parts, std::string_view record);

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// The verbs of the task service. Their encoding, limits, required rights, HTTP routes, Redis
-// commands and command-line flags are derived from the declarations (see verb/rules.h).
+// The commands and queries ("verbs") of the task service. Each verb is declared once. Its encoding,
+// limits, required rights, HTTP route, Redis command and command-line flags are derived from that
+// declaration (see verb/rules.h).
 //
 //   client                 task machine of the pool's group                 worker
 //     submit(run, tasks) ---->                                        <---- register

@@ -49,7 +49,7 @@ inline constexpr Rule kHeld = {
     .example = R"(["3-17-4711"])",
     .each = &kAttempt};
 
-// Registers a process as this worker, and fences off any earlier process with the same name. The
+// Registers a process under a worker name, and fences off any earlier process with that name. The
 // first Take of the new process requeues the attempts of the old process, except those in
 // Take::held.
 struct Register {
@@ -109,11 +109,13 @@ struct Register {
 
 struct Return;
 
-// Leases at most `limit` tasks that fit the worker now. If none fits, the Api blocks the call and
-// tries again later. If an attempt of this worker is missing from `held`, the response that carried
-// it is assumed lost, and the task is requeued as if it had never been leased. So a worker must
-// have only one Take in progress, must increase `number` with each, and must list an attempt in
-// `held` until its result is acknowledged.
+// Leases at most `limit` tasks that fit the worker's free resources. If no task fits, the Api
+// blocks the call and tries again later.
+//
+// The worker lists all its attempts in `held`. If a leased attempt is missing there, the cluster
+// assumes that the worker never received it, and requeues the task as if it had never been leased.
+// So a worker must list each attempt until its result is acknowledged. The worker must also send
+// only one Take at a time, each with a higher `number`.
 struct Take {
   using Answer = Taken;
   static constexpr Verb kVerb = {
@@ -128,7 +130,7 @@ struct Take {
                                    .example = "1"};
   static constexpr Rule kLimit = {
       .max = limits::kTaskHeldMax,
-      .text = "Maximum number of tasks to return, which may be 0 (default: 1).",
+      .text = "Maximum number of tasks to lease; 0 is allowed (default: 1).",
       .example = "8",
       .word = "count"};
   static constexpr Rule kPush = {
@@ -173,7 +175,7 @@ struct Return {
       .name = "return",
       .text =
           "Return tasks that have not started. This does not count as an attempt. With `unfit`, "
-          "the worker gets no more tasks of these runs.",
+          "the worker gets no more tasks from the same runs.",
       .rights = kToWork,
       .http = "POST /v1/attempts/return",
       .reply = "count",
@@ -313,8 +315,8 @@ struct Beat {
   static constexpr Verb kVerb = {
       .name = "beat",
       .text =
-          "Send a worker's heartbeat. `stop` lists the attempts whose processes it must end. After "
-          "not_found or lease_lost, it must register again.",
+          "Send a worker's heartbeat. `stop` lists the attempts that the worker must stop. After "
+          "not_found or lease_lost, the worker must register again.",
       .rights = kToWork,
       .http = "POST /v1/workers/{worker...}/beat",
       .reply = "stop"};
@@ -332,8 +334,8 @@ struct Beat {
   bool operator==(const Beat&) const = default;
 };
 
-// Fetches the leases that were pushed to a worker. They are numbered, so after a lost response the
-// worker simply asks again.
+// Fetches the tasks that were leased to a worker in push mode (see Take). The leases have sequence
+// numbers, so the worker can safely repeat the query if a response is lost.
 struct Next {
   using Answer = Taken;
   static constexpr Verb kVerb = {.name = "next",

@@ -50,8 +50,8 @@ Exit get_many(Session& session) {
 
 Exit load(Session& session) {
   const std::vector<std::string>& words = session.arguments().words;
-  // If another client is loading the value, the request blocks until that client has stored it or
-  // its lease has expired. The loop below repeats the request after this time.
+  // The timeout of one request, after which the loop below retries. A request can take this long
+  // because it blocks while another client is loading the same value.
   constexpr Duration kLoadTimeout = Duration::seconds(20);
   client::HttpClient http = session.client_for(kLoadTimeout);
   while (true) {
@@ -146,8 +146,8 @@ std::string describe(const cache::RegionInfo& region) {
           std::to_string(region.bytes_max) + " bytes, evicted by " + word_for(region.eviction) +
           "\n";
   text += region.ttl == Duration()
-              ? "values without a TTL never expire\n"
-              : "values without a TTL are valid for " + shown_span(region.ttl) + "\n";
+              ? "by default, values never expire\n"
+              : "by default, values are valid for " + shown_span(region.ttl) + "\n";
   std::vector<std::vector<std::string>> rows = {{"NODE", "VALUES", "M", "E", "S", "I", "BYTES",
                                                  "HITS", "MISSES", "HIT RATE", "EVICTED",
                                                  "INVALIDATED", "MESSAGES"}};

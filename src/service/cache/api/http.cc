@@ -96,9 +96,9 @@ std::string_view raw_json_field(std::string_view object, size_t position) {
   }
 }
 
-// Returns the body with its field "value" converted to a string: {"value": 12} becomes {"value":
-// "12"}. The original text is copied from the body, because parsing and serializing it would round
-// large numbers.
+// Returns the JSON body with its field "value" converted to a string, so that 12 becomes "12". The
+// string holds the value exactly as the client wrote it, because parsing and serializing the value
+// would round large numbers.
 Result<std::string> with_string_value(std::string_view body) {
   Result<boost::json::object> object = parse_object(body);
   RETURN_IF_ERROR(object);

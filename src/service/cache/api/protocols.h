@@ -10,8 +10,9 @@
 
 namespace quorate::http {
 
-// Adds GET, PUT and DELETE of /v1/caches/{region}/{key} for raw values, and the routes for
-// compatibility with older caches: GET /cache/{key} and POST /cache.
+// Adds the routes GET, PUT and DELETE /v1/caches/{region}/{key}, which work on raw values. Also
+// adds two routes for older clients, which use the default region: GET /cache/{key} and POST
+// /cache.
 void bind_cache(const ServiceParts& parts, Router& router);
 
 }  // namespace quorate::http

@@ -15,9 +15,10 @@ namespace {
 using service::cache::Backing;
 using service::cache::Region;
 
-// KEYS[2] holds the largest fencing token so far, and ARGV[1] is the token of this access. They are
-// compared as zero-padded strings, because Lua's numbers have only 53 bits. KEYS[2] has a TTL of
-// one week, so that it still exists if a paused process resumes and sends an old write.
+// Both scripts reject an access whose fencing token (ARGV[1]) is below the largest token seen so
+// far (stored at KEYS[2]). Tokens are compared as zero-padded strings, because Lua's numbers have
+// only 53 bits. KEYS[2] has a TTL of one week, so that it still exists if a paused process resumes
+// and sends an old write.
 constexpr std::string_view kLoadScript = R"(
 local seen = redis.call('GET', KEYS[2])
 if seen and seen > ARGV[1] then return {'late'} end

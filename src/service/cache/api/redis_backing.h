@@ -2,9 +2,9 @@
 // RedisBacking: Redis servers as the backing store of cache regions. Keys and values are stored
 // unchanged, so other programs can use them too.
 //
-// Every access is a Lua script that first compares its fencing token with the largest one so far,
-// and rejects an older one. The largest token is kept in Redis for each of the 16,384 hash slots,
-// in the keys quorate:fence:*.
+// Every access carries a fencing token and runs as a Lua script. The script rejects the access if
+// it has already seen a larger token for the same hash slot. Redis stores the largest token of each
+// of the 16,384 slots in the keys quorate:fence:*.
 #pragma once
 
 #include <map>

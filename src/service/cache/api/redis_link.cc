@@ -144,8 +144,8 @@ void RedisLink::connect() {
   const auto is_old = [self = shared_from_this(), connection = ++connection_] {
     return self->connection_ != connection;
   };
-  // Time out the connection attempt, because the kernel would keep trying for minutes. The per-call
-  // timeout does not help here: during a reconnect, calls are rejected, so no call is pending.
+  // The connection attempt needs its own timeout, because the kernel would keep trying for minutes.
+  // During a reconnect, new calls are rejected, so no call's timeout could end the attempt.
   world_.timer.start(world_.clock.now() + kCallTimeout, [weak = weak_from_this(),
                                                          connection = connection_] {
     const auto self = weak.lock();
@@ -178,8 +178,8 @@ void RedisLink::connect() {
       });
 }
 
-// Sends AUTH and SELECT. Queued calls are held back until the server has accepted both. If SELECT
-// failed, they would otherwise run against the wrong database.
+// Sends AUTH and SELECT. Queued calls are held back until the server has accepted both, so that a
+// failed SELECT cannot make them run against the wrong database.
 void RedisLink::log_in() {
   boost::system::error_code ignored;
   socket_.set_option(tcp::no_delay(true), ignored);

@@ -112,9 +112,9 @@ Taken write(Client& client, const V& verb, const std::vector<std::string_view>& 
 // CACHE.STORE region key value load [TTL ms]
 template <class V>
 Taken write_one(Client& client, Arguments arguments) {
-  // Clients pass the value as the third positional argument. But the request declares it as an
-  // optional field, since it may be empty, and read_words() expects optional fields as "name value"
-  // pairs. So the word "value" is inserted before it.
+  // Insert the word "value" before the value, which clients pass as the third positional argument.
+  // The value may be empty, so V declares it as an optional field, and read_words() expects the
+  // name of an optional field before its value.
   constexpr bool kHasLoad = std::same_as<V, cache::Store>;
   std::vector<std::string_view> words = {arguments[1], arguments[2]};
   if (kHasLoad) {

@@ -65,9 +65,10 @@ const Command kCommands[] = {
      "end. The command has QUORATE_LOCK_TOKEN, QUORATE_LOCK_NAME (of the first lock) and\n"
      "QUORATE_LOCK_OWNER in its environment. If a lock is lost, because this machine was cut off\n"
      "or stopped for longer than the lease, the command gets SIGTERM, and SIGKILL after --grace.\n"
-     "Send the token along with your writes, so that the receiver can refuse late ones.\n\n"
-     "The exit code is that of the command, or 1: not free in time; 3: no cluster; 5: the lock\n"
-     "was lost; 126, 127: the command cannot run.\n\n"
+     "Send the token along with your writes, so that the receiver can reject stale writes.\n\n"
+     "The exit code is that of the command, except: 1 if a lock was not acquired in time,\n"
+     "3 if the cluster is unavailable, 5 if a lock was lost, and 126 or 127 if the command\n"
+     "cannot be started.\n\n"
      "With --owner \"$QUORATE_LOCK_OWNER\", the command itself can take the same lock again.\n"
      "If the lock has the name of a command of 'quorate lock', such as ls, 'run' is required.\n\n"
      "Examples:\n"
@@ -79,8 +80,8 @@ const Command kCommands[] = {
      "  quorate lock run ls -- ./tidy_up",
      kRunFlags, 2, kWordsMax, lock_run},
     {"acquire", "NAME...", "Take a lock until its lease expires; prints the token and the owner.",
-     "For scripts: nothing renews the lease. Several locks are taken together or not at all.\n"
-     "The exit code is 1 if one of them is not free.\n"
+     "Meant for scripts. The lease is not renewed. Either all locks are taken, or none.\n"
+     "The exit code is 1 if one of the locks is not free.\n"
      "Examples:\n"
      "  quorate lock acquire accounts/7 accounts/9 --wait 5s\n"
      "  quorate lock acquire deploy --lease 10m --owner ci-42\n"
@@ -128,9 +129,9 @@ std::span<const Command> lock_commands() {
 
 constexpr std::string_view kIntro =
     "Locks with leases, tokens and fair queues.\n\n"
-    "  quorate lock NAME -- COMMAND          Runs a command while it holds the lock.\n"
-    "  quorate lock A B -- COMMAND           Runs a command while it holds both locks.\n"
-    "  quorate lock run ls -- COMMAND        For a lock with the name of a command, such as ls.";
+    "  quorate lock NAME -- COMMAND          Runs a command while holding the lock.\n"
+    "  quorate lock A B -- COMMAND           Runs a command while holding both locks.\n"
+    "  quorate lock run ls -- COMMAND        Use 'run' if the lock is named like a subcommand.";
 
 // "lock NAME -- CMD" is short for "lock run NAME -- CMD". The short form is recognised by the "--".
 Exit lock_main(const std::vector<std::string>& words, Io& io) {
@@ -294,7 +295,8 @@ namespace lock = service::lock;
 
 namespace {
 
-// The server sends a progress event every 5 s, so a longer silence means that the node is lost.
+// The idle timeout of a watch. The server sends a progress event every 5 s, so the node is
+// considered unreachable after three missed events.
 constexpr Duration kSilence = Duration::seconds(15);
 
 std::string mode_of(const lock::LockSummary& lock) {

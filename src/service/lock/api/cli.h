@@ -32,7 +32,7 @@ inline constexpr std::chrono::milliseconds kPauseBetweenWaits(50);
 // Implemented in cli_run.cc.
 [[nodiscard]] Exit lock_run(Session& session);
 
-// Returns the flag --domain, which must be passed with every request about locks.
+// Returns the user's --domain flag, if any. Every lock request must forward it to the server.
 [[nodiscard]] inline client::Texts domain_of(const Session& session) {
   return passed(session, {"--domain"});
 }
@@ -41,8 +41,8 @@ inline constexpr std::chrono::milliseconds kPauseBetweenWaits(50);
 using Names = std::span<const std::string>;
 using LockItems = std::vector<service::lock::Acquire::Item>;
 [[nodiscard]] Result<LockItems> items_of(const Session& session, Names names);
-// Returns "ci-42" or "ci-42 and 2 more": the holders of the lock; empty if there are none, or if
-// they are unknown.
+// Describes the holders of the lock for a message, such as "ci-42" or "ci-42 and 2 more". Returns
+// an empty string if the lock is free or its holders cannot be determined.
 [[nodiscard]] std::string holders_of(Session& session, std::string_view name);
 // Reports a failed acquire like Session::fail(). If a lock was not free, the message also names its
 // holders. A timeout or a deadlock gives Exit::kRefused.

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// quorate lock NAME... -- CMD: runs a command only while it holds one or more locks.
+// quorate lock NAME... -- CMD: acquires one or more locks, and lets the command run only while they
+// are held.
 //
 // By default, the locks are held by a new lock owner. A background thread (Keeper) renews the
 // owner's lease, and the owner is closed at the end. If the lease expires, or another client
@@ -158,8 +159,8 @@ void Child::attend() const {
   const timespec pause = {0, std::chrono::nanoseconds(kChildPollInterval).count()};
   siginfo_t info;
   const int number = signals_.next(info, pause);
-  // The terminal sends its signals to the command as well, so they are not forwarded. Nor is any
-  // signal forwarded after the command has ended, because its pid may have been reused.
+  // Forward the signal, unless it came from the terminal, which signals the command directly.
+  // Forward nothing once the command has ended, because its pid may have been reused.
   if (number > 0 && number != SIGCHLD && info.si_code != SI_KERNEL && !ended_) {
     kill(pid_, number);
   }
@@ -249,7 +250,7 @@ class Claim {
 namespace lock = service::lock;
 using client::left_until;
 
-// The Acquire request needs no lease, because the owner was already created with its lease.
+// The Acquire request carries no lease duration, because that was set when the owner was created.
 Claim::Claim(const Session& session, const std::string& owner, LockItems items)
     : session_(session), owner_(owner), items_(std::move(items)), request_{{who_, items_}} {}
 
@@ -260,8 +261,9 @@ void Claim::note_held(const lock::OwnerDetails& owner) {
 }
 
 // If a response is lost, the HTTP client repeats the request with the same idempotency key, so the
-// lock is acquired only once. If a node cancelled the wait because the connection closed, or the
-// key has expired, this loop sends a new request with the remaining wait time.
+// lock is acquired only once. This loop sends a new request, with the remaining wait time, in two
+// cases: a node cancelled the wait because the connection closed, or the idempotency key has
+// expired.
 Result<uint64_t> Claim::acquire(Duration wait, const IsOver& is_over) {
   const Clock::time_point end = Clock::now() + client::nanos(wait);
   for (;;) {
@@ -379,25 +381,25 @@ bool Claim::release(client::HttpClient& http) const {
 // Keeper: a thread that renews the lease of a lock's owner, and detects when the lease is lost.
 //
 // Expiry is judged by the local clock. The lease is counted from just before the last successful
-// renewal was sent, so network delays cannot make it seem longer. Once it has expired, a late
-// response does not revive it. Another client may also break (force-release) a lock, which the next
+// renewal was sent, so network delays cannot make the lease seem longer. A late response does not
+// revive an expired lease. Another client may also break (force-release) a lock, which the next
 // renewal reports.
 
 class Keeper {
  public:
   using Clock = client::LeaseClock;
 
-  // `renewal` is the request that renews the lease. REQUIRES: the owner was created or renewed by a
-  // call that began at `since`.
+  // `renewal` is the request that renews the lease. `since` is the start of the current lease.
+  // REQUIRES: the call that created or last renewed the lock owner began at `since`.
   Keeper(client::Options options, client::Call renewal, Duration lease, Clock::time_point since);
   ~Keeper();
   Keeper(const Keeper&) = delete;
   Keeper& operator=(const Keeper&) = delete;
 
   // watch() registers a callback that checks whether the command's locks are still held. The
-  // renewing thread calls it whenever a renewal reports that one of the owner's locks was
-  // force-released. If the callback returns false, the lock counts as lost. If it returns an error,
-  // it is called again after the next renewal.
+  // renewing thread runs the callback whenever a renewal reports that one of the owner's locks was
+  // force-released. If the callback returns false, the lock counts as lost. After an error, the
+  // callback runs again after the next renewal.
   using Holds = std::function<Result<bool>(client::HttpClient& http)>;
   void watch(Holds holds);
   [[nodiscard]] bool lost() const;
@@ -489,7 +491,7 @@ namespace {
 
 using Clock = Keeper::Clock;
 
-// The exit code if the lock was lost, so that the command was stopped or never started.
+// The exit code that reports a lost lock. The command was then stopped, or never started.
 constexpr int kLost = 5;
 // The lock service rejects longer waits.
 constexpr Duration kWaitMax = Duration::seconds(86'400);
@@ -551,7 +553,7 @@ Result<Plan> plan_of(const Session& session) {
   const auto command = words.begin() + static_cast<std::ptrdiff_t>(names);
   const bool tries = arguments.has("--try");
   if (tries && arguments.has("--wait")) {
-    return Status(Code::kInvalidArgument, "--try and --wait exclude each other");
+    return Status(Code::kInvalidArgument, "--try and --wait cannot be used together");
   }
   const Result<Duration> lease = duration_of(arguments, "--lease", Duration::seconds(10));
   const Result<Duration> wait = duration_of(arguments, "--wait", tries ? Duration() : kWaitMax);
@@ -658,7 +660,7 @@ void warn_of_itself(Session& session, const Plan& plan) {
                        std::find(plan.names.begin(), plan.names.end(), name) != plan.names.end();
   if (is_held && !plan.is_named && plan.wait > Duration() && !session.arguments().has("--shared")) {
     session.io().error(
-        "quorate: a parent command already holds this lock, so this one may wait for itself; to "
+        "quorate: a parent command already holds this lock, so waiting for it may deadlock; to "
         "re-enter the lock, pass --owner \"$QUORATE_LOCK_OWNER\"\n");
   }
 }
@@ -682,9 +684,10 @@ Result<bool> are_held(client::HttpClient& http, const Plan& plan, const client::
   return true;
 }
 
-// Returns the fencing token of the first lock. Usually this is `granted`, the largest token of all
-// the locks. But an owner given with --owner may have held the first lock before, with an older
-// token, so in that case the cluster is asked.
+// Returns the fencing token of the first lock. `granted` is the largest token of all the acquired
+// locks, and is usually the first lock's token too. But an owner given with --owner may already
+// have held the first lock, with an older token. For such an owner, the token is read from the
+// cluster.
 uint64_t token_of(Session& session, const Plan& plan, uint64_t granted) {
   if (!plan.is_named || plan.names.size() == 1) {
     return granted;

@@ -27,7 +27,7 @@ bool is_ignored(int number) {
 }  // namespace
 
 Signals::Signals() {
-  // A process that ignores SIGCHLD does not learn how its children ended.
+  // Reset SIGCHLD in case it is ignored, which would discard the exit status of child processes.
   std::signal(SIGCHLD, SIG_DFL);
   sigemptyset(&heard_);
   sigaddset(&heard_, SIGCHLD);

@@ -2,10 +2,9 @@
 // Signals: receives the signals sent to "quorate lock", so that they can be forwarded to the
 // command that runs under the lock.
 //
-// The signals are blocked before a second thread starts, so that all threads inherit the mask.
-// Otherwise the kernel could deliver a signal to a thread that does not block it, which would end
-// this process without reaching the command. Signals that were ignored at startup (nohup) stay
-// ignored.
+// The signals are blocked before a second thread starts, so that all threads inherit the mask. If
+// any thread left a signal unblocked, that signal could kill this process and never be forwarded.
+// Signals that were ignored at startup (nohup) stay ignored.
 #pragma once
 
 #include <atomic>
@@ -20,7 +19,8 @@ class Signals {
  public:
   // REQUIRES: this is the only thread.
   Signals();
-  // Returns the signal mask from before the constructor ran. The command starts with this mask.
+  // Returns the signal mask from before the constructor ran. The child process that runs under the
+  // lock starts with this mask.
   [[nodiscard]] const sigset_t& usual() const { return usual_; }
   // Waits for a signal, fills `info`, and returns its number. The result is not positive after a
   // timeout. SIGCHLD means that a child may have ended.

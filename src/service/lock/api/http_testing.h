@@ -40,8 +40,8 @@ class LockGroup final : public state::NotifyingProposer {
     done(weather.ok() ? said.status : weather, said.answer,
          {query.group, machines_.index(), {}, NodeId(7)});
   }
-  // Records the heartbeats and responds. It simulates an established leader, not a newly elected
-  // one.
+  // Records the lock owners' heartbeats and responds. The special handling of heartbeats just after
+  // a leader election is not simulated.
   void heartbeat(const state::Query& beat, state::Done done) override {
     std::vector<std::string> subjects;
     machines_.of(kGroup).subjects(beat.service, beat.body, subjects);
@@ -107,8 +107,8 @@ class LocksOverHttp : public ::testing::Test {
   Response post(std::string target, std::string body = {}) {
     return say(Method::kPost, std::move(target), std::move(body));
   }
-  // Notifies the watches of applied entries, advances the clock past their pause between scans, and
-  // fires the timer.
+  // Makes the lock watches check for changes now. Watches pause between checks, so the clock is
+  // advanced past that pause before the timer fires.
   void poll_watches() {
     group_.notify();
     clock_.monotonic = clock_.monotonic + Duration::millis(10);

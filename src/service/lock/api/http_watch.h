@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
 // LockWatches: the clients of this node that watch locks.
 //
-// A watch is level-triggered: whenever the state of a lock differs from the last one sent, it sends
-// the current state. Changes in quick succession are reported as one. So a client cannot miss
-// anything and need not resume; after reconnecting, it gets all states again. The states come from
-// the local replica. If the client loses its right to read them, it gets an "error" event and the
-// stream ends. Internal to the folder.
+// A watch is level-triggered: it sends a lock's current state whenever that differs from the state
+// last sent. Changes in quick succession may be merged into one event. A client needs no resume
+// position, because it receives all current states again after reconnecting. The states come from
+// the local replica. If the client loses its read permission, it gets an "error" event and the
+// stream ends. Only code in this folder uses this header.
 #pragma once
 
 #include <memory>

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// The hand-written HTTP routes and Redis commands of locks. All others are generated (bind_verbs.h,
-// verb_rows.h).
+// The hand-written HTTP routes and Redis commands of the lock service. The service's remaining
+// routes and commands are generated (bind_verbs.h, verb_rows.h).
 #pragma once
 
 #include <span>
@@ -10,8 +10,8 @@
 
 namespace quorate::http {
 
-// Adds the routes for a single lock by its name, for watches, and for compatibility with older lock
-// services: POST /lock and POST /unlock.
+// Adds the routes that address a single lock by name, and the routes for watches. Also adds POST
+// /lock and POST /unlock, for compatibility with older lock services.
 void bind_lock(const ServiceParts& parts, Router& router);
 
 }  // namespace quorate::http

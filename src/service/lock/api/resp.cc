@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// The Redis commands LOCK.* that cannot be generated (verb_rows.h). If a lock is not free, the
-// reply is null, as for SET NX. An invalid request, a deadlock and a lost lease are errors.
+// The hand-written Redis commands LOCK.*. The others are generated from the lock service's request
+// structs (verb_rows.h). If a lock is not free, the reply is null, as for SET NX. An invalid
+// request, a deadlock and a lost lease are errors.
 #include "service/lock/api/protocols.h"
 
 #include <cinttypes>
@@ -22,7 +23,7 @@
 
 namespace quorate::resp {
 
-// The options of the commands. Each struct extends an earlier one.
+// The named options of the LOCK.* commands. Shared options, such as DOMAIN, are in base structs.
 struct DomainOption {
   service::lock::DomainId domain = {};
   static void fields(auto& self, auto& io) { io("domain", self.domain, service::lock::kDomain); }
@@ -234,8 +235,8 @@ void start_acquire(Client& client, Arguments arguments, Ticket ticket) {
                                  .ticket = options.ticket});
 }
 
-// LOCK.ACQUIREMANY owner count name mode [name mode ...] [options]; a mode may be PERMITS [COUNT n]
-// LIMIT n
+// LOCK.ACQUIREMANY owner count name mode [name mode ...] [options]
+// Each mode is "SHARED", "EXCLUSIVE" or "PERMITS [COUNT n] LIMIT n".
 void start_acquire_many(Client& client, Arguments arguments, Ticket ticket) {
   const Place place = place_of(client, ticket);
   uint64_t count = 0;
@@ -372,8 +373,9 @@ std::string identity_of(state::Proposer& proposer) {
 
 // LOCK.CALL cluster verb domain json
 // Runs any lock command or query with all its fields, and returns the complete result, as HTTP
-// does. The lock sessions of the C++ client use it. `cluster` is the identity that the client
-// expects, or "any", so that a session does not continue on a different cluster by mistake.
+// does. The lock sessions of the C++ client use it. The call fails unless `cluster` is the id of
+// this cluster, so that a session cannot continue on a different cluster by mistake. The value
+// "any" matches every cluster.
 void start_call(Client& client, Arguments arguments, Ticket ticket) {
   const Place place = place_of(client, ticket);
   lock::Api& locks = client.context().of<lock::State>();
@@ -430,13 +432,13 @@ constexpr uint32_t kReadFlags = kReadOnly | kNoScript | kNoMulti;
 
 constexpr Row kLockCommands[] = {
     {"lock.acquire", -4, kChange, 1, 1, 1, kGroup, kSince,
-     "Acquires a lock for an owner. The mode is SHARED, EXCLUSIVE or PERMITS, which takes COUNT of "
-     "a semaphore's LIMIT permits. LEASE sets the owner's lease. Returns the fencing token, or "
-     "null if the lock does not become free within WAIT.",
+     "Acquires a lock for an owner. The mode is SHARED, EXCLUSIVE or PERMITS. PERMITS acquires "
+     "COUNT permits of a semaphore that has LIMIT permits in total. LEASE sets the owner's lease. "
+     "Returns the fencing token, or null if the lock does not become free within WAIT.",
      start_acquire},
     {"lock.acquiremany", -5, kChange, 0, 0, 0, kGroup, kSince,
-     "Takes several locks for an owner, all or none. Pass their number, then the name and mode of "
-     "each, such as PERMITS COUNT 2 LIMIT 5 for a semaphore.",
+     "Takes several locks for an owner, all or none. Pass the number of locks, then the name and "
+     "mode of each lock. For a semaphore, the mode has the form PERMITS COUNT 2 LIMIT 5.",
      start_acquire_many},
     {"lock.upgrade", -3, kChange, 1, 1, 1, kGroup, kSince,
      "Upgrades a shared lock to exclusive, ahead of all waiters. Returns the new token.",
@@ -444,8 +446,8 @@ constexpr Row kLockCommands[] = {
     {"lock.downgrade", -3, kChange, 1, 1, 1, kGroup, kSince,
      "Downgrades an exclusive lock to shared. The token is unchanged.", start_downgrade},
     {"lock.release", -3, kChange, 1, 1, 1, kGroup, kSince,
-     "Releases one hold of a re-entrant lock, or COUNT holds or permits; COUNT 0 releases all. "
-     "Returns how many the owner still has.",
+     "Releases a lock. COUNT is the number of re-entrant holds or semaphore permits to release "
+     "(default: 1; 0 releases all). Returns how many the owner still has.",
      start_release},
     {"lock.open", -2, kChange, 0, 0, 0, kGroup, kSince,
      "Creates an owner, or renews it with this LEASE. Returns the remaining lease in milliseconds.",
@@ -459,8 +461,8 @@ constexpr Row kLockCommands[] = {
     {"lock.owner", -2, kReadFlags, 0, 0, 0, kGroup, kSince,
      "Returns the locks that an owner holds and waits for.", start_owner},
     {"lock.call", 5, kChange, 0, 0, 0, kGroup, kSince,
-     "Calls any lock operation. Takes the identity of the cluster or 'any', the operation, the "
-     "domain, and the fields as JSON. Returns the identity and the response.",
+     "Calls any lock operation. Takes the expected cluster id (or 'any'), the operation, the "
+     "domain, and the fields as JSON. Returns the cluster id and the operation's response.",
      start_call},
 };
 

@@ -27,7 +27,7 @@ constexpr Flag kFence = {"--fence", "LOCK=TOKEN",
                          "fail if the queue has seen a larger fencing token of this lock"};
 constexpr Flag kFenceDomain = {"--fence-domain", "N",
                                "the domain of the lock in --fence (default: 0)"};
-constexpr Flag kDead = {"--dead", "", "use the dead messages instead"};
+constexpr Flag kDead = {"--dead", "", "show only the dead messages"};
 
 constexpr Flag kProduceFlags[] = {
     {"--file", "FILE", "read the message from a file; '-' is standard input"},
@@ -83,7 +83,7 @@ const Command kCommands[] = {
     {"partitions",
      "NAME",
      "Show where the partitions of a queue are, and their message counts.",
-     "Set their number while the queue is empty: quorate queue set jobs --partitions 4. Example:\n"
+     "Set the partition count of an empty queue: quorate queue set jobs --partitions 4. Example:\n"
      "  quorate queue partitions jobs",
      {},
      1,

@@ -32,8 +32,8 @@ namespace {
 
 constexpr std::string_view kEngineCommands[] = {"run",   "explain", "validate",
                                                 "bench", "export",  "worker"};
-// These commands are hidden from the command line. Only workers and `export` call them, through the
-// APIs.
+// These commands are hidden from the command line. They are only called through the APIs, by
+// workers and by "quorate stream export".
 constexpr std::string_view kNotForPeople[] = {"take", "complete", "end", "leave", "beat", "state"};
 
 constexpr OtherProgram kEngine = {"quorate-stream", "the stream engine", "./dev build stream"};
@@ -94,7 +94,7 @@ Exit submit(Session& session) {
     script += *text + "\n";
   }
   if (!arguments.has("--no-check") && !are_right(scripts, arguments.has("--runner"))) {
-    session.io().error("Nothing was submitted. To submit it without this check: --no-check\n");
+    session.io().error("Nothing was submitted. Fix the script, or skip the check: --no-check\n");
     return Exit::kRefused;
   }
   const std::string name = arguments.value("--name").value_or(
@@ -200,8 +200,8 @@ const Command kCommands[] = {
      see_engine},
     {"worker", "[OPTIONS]", "Run jobs of the cluster on this machine.", "", {}, 0, 0, see_engine},
     {"submit", "SCRIPT...", "Run SQL in the cluster.",
-     "The job runs until its input ends or it is cancelled. If its worker fails, another\n"
-     "worker takes over.\n"
+     "The job runs until its input ends or you cancel the job. If its worker fails,\n"
+     "another worker takes over.\n"
      "Examples:\n  quorate stream submit clicks.sql\n"
      "  quorate stream submit tables.sql q5.sql --name q5 --interval 1s",
      kSubmitFlags, 1, 100, submit},
@@ -214,7 +214,7 @@ const Command kCommands[] = {
      1,
      list},
     {"status", "JOB", "Show the state, progress and errors of a job.",
-     "The steps are those of 'quorate stream explain'; BUSY is the load of each thread.\n"
+     "'quorate stream explain' describes the steps. BUSY is the load of each thread.\n"
      "Example:\n  quorate stream status clicks",
      kStatusFlags, 1, 1, stream_status},
     {"resume", "JOB", "Restart a job that has ended, from its last checkpoint.",
@@ -275,7 +275,8 @@ std::string listed(const std::vector<uint64_t>& numbers, std::string_view unit =
   return text;
 }
 
-// An error in a script has several lines: what is wrong, the line of the script, and a caret.
+// Escapes a text for the terminal, but keeps its line breaks, because the error message for a
+// script has several lines.
 std::string shown_lines(std::string_view text) {
   std::string lines;
   while (!text.empty()) {
@@ -293,7 +294,7 @@ std::string describe_progress(const ReceivedJob& job) {
   const bool runs = job.course.state == jobs::JobState::kRunning;
   std::string text = "read " + to_string(progress.rows) + " rows" +
                      (runs ? ", " + to_string(progress.rows_per_second) + " per second; " +
-                                 to_string(load.lag) + " wait in the sources\n"
+                                 to_string(load.lag) + " unread rows in the sources\n"
                            : "\n");
   if (load.late + load.skipped > 0) {
     text += "dropped: rows that were late or have no event time: " + to_string(load.late) +
@@ -304,7 +305,7 @@ std::string describe_progress(const ReceivedJob& job) {
             (load.slowest.empty() ? "" : ", because of " + shown(load.slowest)) + "\n";
   }
   if (progress.checkpoint_at != Stamp()) {
-    text += "checkpoint " + to_string(progress.checkpoint) + " was complete " +
+    text += "checkpoint " + to_string(progress.checkpoint) + " completed " +
             shown_span(job.age_of(progress.checkpoint_at)) +
             " ago: " + to_string(progress.state_bytes) + " bytes\n";
   }

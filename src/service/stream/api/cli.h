@@ -8,8 +8,8 @@
 
 namespace quorate::cli {
 
-// For commands that run SQL locally, this replaces the process with quorate-stream, and returns
-// only if that program cannot be started.
+// The entry point of "quorate stream". For commands that run SQL locally, it replaces the process
+// with quorate-stream, and returns only if that program cannot be started.
 [[nodiscard]] Exit stream_main(const std::vector<std::string>& words, Io& io);
 
 [[nodiscard]] std::span<const Command> stream_commands();

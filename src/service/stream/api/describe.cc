@@ -61,7 +61,7 @@ void report_job(const stream::JobPage::Summary& job, Stamp now, Metrics& metrics
        progress.load.busy);
   show("blocked_percent", "Share of the time in which the job waited for sinks and checkpoints.",
        progress.load.blocked);
-  show("checkpoint_ms", "How long a checkpoint took.",
+  show("checkpoint_ms", "Duration of the previous checkpoint.",
        static_cast<uint64_t>(progress.load.checkpoint_time.millis()));
   show("checkpoint_bytes", "Size of the newest checkpoint.", progress.state_bytes);
   show("checkpoint_age_ms", "Time since the newest checkpoint, or since the start of the job.",

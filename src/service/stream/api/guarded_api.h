@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// GuardedApi: the Api through which all protocols call the stream service. It sets
-// Submit::keeps_checkpoint as soon as the cluster's format level has that field.
+// GuardedApi: the Api through which all protocols call the stream service. It keeps a new
+// submission from discarding the only checkpoint of an ended job, by setting
+// Submit::keeps_checkpoint. The field is set only once the cluster's format level supports it.
 #pragma once
 
 #include <concepts>
@@ -13,7 +14,7 @@ namespace quorate::service::stream {
 
 class GuardedApi;
 
-// This type selects GuardedApi in generic code (verb::ApiOf). No object of it is created.
+// A tag type that is never instantiated. It makes verb::ApiOf<Guarded> resolve to GuardedApi.
 struct Guarded : State {
   using Api = GuardedApi;
 };

@@ -9,8 +9,8 @@ namespace {
 constexpr std::string_view kForm = "multipart/form-data";
 constexpr std::string_view kBoundary = "boundary=";
 
-// Extracts the boundary parameter from a Content-Type. It may be quoted, and other parameters may
-// follow it.
+// Extracts the boundary parameter from a Content-Type. The boundary may be quoted, and other
+// parameters may follow it.
 std::string_view boundary_of(std::string_view content_type) {
   const size_t at = content_type.find(kBoundary);
   if (at == std::string_view::npos) {

@@ -177,7 +177,7 @@ const Command kRunsCommands[] = {
      "Example:\n  quorate runs results nightly-17 --which failed --details", kResultFlags, 1, 1,
      run_results},
     {"audit", "RUN", "Prove that no task was lost and none counted twice.",
-     "Reads, for each task, the log entries that leased it and that counted its result.\n"
+     "Checks which log entries assigned each task to a worker and recorded its result.\n"
      "Example:\n  quorate runs audit nightly-17",
      kPoolOnly, 1, 1, run_audit},
     {"tests", "SUITE", "Show the history of the tests of a suite.",
@@ -241,7 +241,7 @@ std::string describe_task(const task::TaskView& task) {
 std::string describe_output(std::string_view output) {
   const std::string indent(kIndentOfTask, ' ');
   if (output.starts_with("\x1f\x8b")) {
-    return indent + "| (compressed: see the console, or quorate test output)\n";
+    return indent + "| (compressed: see the web console, or run 'quorate test output')\n";
   }
   std::string text;
   for (size_t begin = 0, end = 0; begin < output.size(); begin = end + 1) {

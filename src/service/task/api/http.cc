@@ -65,7 +65,7 @@ class RunStream : public std::enable_shared_from_this<RunStream> {
         responder_(std::move(responder)) {}
 
   void start() {
-    // Check with a consistent read that the run exists. It may have just been created, and a
+    // Check with a consistent read that the run exists. The run may have just been created, and a
     // lagging replica would report not_found.
     parts_.api.call(
         task::Info{run_, pool_}, {.caller = responder_.request().caller.get()},
@@ -205,7 +205,7 @@ namespace {
 //
 // Clients written for older test coordinators send fields that Quorate does not interpret. In a
 // submitted task, these fields are kept in the payload; in other requests they are ignored. All
-// tasks of these clients go into this one run of the default pool, which never ends.
+// tasks of these clients go into the run named kRun, in the default pool. That run never ends.
 constexpr std::string_view kRun = "tasks";
 constexpr Duration kOldLease = Duration::seconds(60);
 
@@ -329,7 +329,8 @@ constexpr Parameter kFollow[] = {
      "Last-Event-ID."},
     {"only_ends", In::kQuery, "boolean", "Only tasks that have ended (default: false)."},
     {"format", In::kQuery, "string",
-     "events or lines. Default: chosen by the Accept header, otherwise lines."}};
+     "'events' (server-sent events) or 'lines' (JSON lines). The default is 'lines', unless the "
+     "Accept header asks for events."}};
 
 constexpr std::string_view kGroup = "Runs and workers";
 constexpr std::string_view kConfirmed = R"({"id":"worker-1","success":true})";

@@ -10,7 +10,8 @@
 
 namespace quorate::http {
 
-// Adds the event stream of a run, and four routes for compatibility with older test coordinators.
+// Adds the route that streams a run's events, and four compatibility routes (such as
+// /api/workers/register) for clients that were written for older test coordinators.
 void bind_task(const ServiceParts& parts, Router& router);
 
 }  // namespace quorate::http
