@@ -126,8 +126,8 @@ class Channel {
       return {static_cast<char>(0x80 | (kNewestIndex + (known - table_.rbegin())))};
     }
     table_.push_back(value);
-    // 0x40 starts a literal header that is added to the table. All names and values here are
-    // shorter than 127 bytes, so each length takes one byte.
+    // 0x40 starts a literal header that is added to HPACK's dynamic table. All names and values
+    // here are shorter than 127 bytes, so each length takes one byte.
     return std::string{'\x40', static_cast<char>(name.size())} + name +
            static_cast<char>(value.size()) + value;
   }

@@ -46,7 +46,8 @@ std::vector<std::string> arguments_of(const HostOptions& options) {
 
 constexpr int kNodeArguments = 14;
 
-// Every 200 ms, transfers all leaderships of this node to the preferred node.
+// Keeps all leaders on one node, such as the node that generates the load. Every 200 ms, transfers
+// all leaderships of this node to the preferred node.
 void yield_leadership(Host& host, NodeId preferred) {
   for (const GroupId id : host.node->group_ids()) {
     node::Group* const group = host.node->group(id);

@@ -58,7 +58,7 @@ struct Probe {
   bool writes = false;
 };
 
-// The results of the probes in a time interval.
+// Latency statistics of the requests (probes) that a Prober sent in a time interval.
 struct Seen {
   size_t probes = 0;
   Duration p999;

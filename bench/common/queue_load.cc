@@ -118,9 +118,9 @@ class QueueLoad {
     });
   }
   [[nodiscard]] bool has_fault() const { return first_after_fault_ != 0; }
-  // Returns true once the run has a result, which normally needs just one acknowledged message. A
-  // run with an injected failure has a result only when every queue has recovered. A slow machine
-  // may need longer than the configured duration to get a result.
+  // Returns true once there is something to report: one acknowledged message or, with an injected
+  // failure, the recovery of every queue. On a slow machine, this may take longer than the
+  // configured duration.
   [[nodiscard]] bool has_measured() const {
     return options_.fault ? recovered_.size() == options_.queues : result_.settled > 0;
   }

@@ -507,8 +507,8 @@ class NatsWire final : public QueueWire {
   [[nodiscard]] bool answers_settle() const override { return false; }
 
  private:
-  // Reads until `text` has arrived, and discards everything that it has read. It is therefore only
-  // suitable for the handshake.
+  // Reads from the socket until `text` has arrived. Use it only during the handshake: it discards
+  // everything that it reads, so it would lose messages later on.
   static bool hear(int descriptor, std::string_view text) {
     std::string heard;
     while (heard.find(text) == std::string::npos || !heard.ends_with(kNatsLineEnd)) {

@@ -72,8 +72,8 @@ class QueueWire {
 
  protected:
   void add_body(uint64_t number, std::string& out) const;
-  // Returns the message number that follows the first marker "m=" in `text`. Returns UINT64_MAX if
-  // there is no marker.
+  // Each message body starts with "m=" and the message's number. Returns the first such number in
+  // `text`, or UINT64_MAX if there is none.
   [[nodiscard]] static uint64_t number_in(std::string_view text);
 
   const size_t bytes_;

@@ -60,8 +60,8 @@ struct Workload {
   // Stores the workload's initial data in the server at `port`, and returns the function that
   // verifies the data after the load.
   std::function<Check(uint16_t port)> prepare;
-  // How many distinct numbers replace kNumber; this must be a power of ten. Each number is used
-  // once, in scrambled order, before any is repeated.
+  // How many distinct numbers replace the placeholder kNumber in `words`; this must be a power of
+  // ten. Each number is used once, in scrambled order, before any is repeated.
   uint64_t numbers = kAllNumbers;
   uint64_t requests_max = UINT64_MAX;
   uint32_t clients = 50;

@@ -168,7 +168,7 @@ struct CoreBench::Outside {
 
 namespace {
 
-// Sends one put at a time through a gateway, and records the latencies.
+// Sends one put at a time through a node that has no replicas (gateway), and records the latencies.
 class SteadyWriter {
  public:
   explicit SteadyWriter(Host& host) : host_(host) {}
@@ -332,7 +332,7 @@ void CoreBench::catch_up() {
   Host joining(options);
   const Instant begun = joining.clock.now();
   announce(joining, options);
-  // The new node will become the leader of some groups, so the gateway needs its address.
+  // The client's node (the gateway) forwards requests to the leaders, so it must know the new node.
   cluster.host->node->set_peer(NodeId(3), address_of(options, 3));
   SteadyWriter writer(*cluster.host);
   std::atomic<bool> over = false;

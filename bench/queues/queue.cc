@@ -133,7 +133,7 @@ class QueueBench {
     add("queue_p50_send", "enqueue p50 at 1,000/s, HTTP", stocked.enqueue, 1);
     add("queue_p50_take", "dequeue p50 at 1,000/s, HTTP, from a non-empty queue", stocked.dequeue,
         1);
-    add("queue_p50_way", "from enqueue to a consumer that waits, p50 at 1,000/s, HTTP",
+    add("queue_p50_way", "from enqueue to a waiting consumer, p50 at 1,000/s, HTTP",
         waiting.delivery, 2);
   }
 

@@ -295,7 +295,7 @@ class RedundancyBench {
       store_->wait_until_stable();
     }
     if (!gaps.empty()) {
-      add(name, what + ": until a task is accepted", {{"gap", median(gaps), "s"}});
+      add(name, what + ": time until a task is accepted", {{"gap", median(gaps), "s"}});
     }
     add(name, what + ": from the restart until it has caught up", {{"back", median(returns), "s"}});
   }

@@ -157,8 +157,8 @@ void Core::submit(RequestRef request) {
     first = new_.empty();
     new_.push_back(std::move(request));
   }
-  // Wake the I/O thread, unless an earlier request in the queue has already done so. If the client
-  // was idle, its timeout checks have slowed down, and sweep() restores their normal interval.
+  // Wake the I/O thread, unless an earlier request in the queue has already done so. An idle client
+  // checks for timeouts only rarely, so sweep() also restores the normal interval.
   if (first) {
     asio::post(loop_, [this] {
       take_new();
@@ -249,8 +249,8 @@ void Core::probe(Request& wait) {
   append_command({"PING"}, ping->bytes);
   ping->node = wait.node;
   ping->deadline = now() + kWaitSilenceMax;
-  // Count the response as a sign of life only if the ping was not retried. A retry may have gone to
-  // a different node than the one on which the call is blocked.
+  // The ping checks that the node on which the call `wait` is blocked is still alive. A retried
+  // ping proves nothing, because it may have gone to a different node.
   ping->done = [&tries = ping->tries, link = wait.link](const Parsed& reply) {
     if (reply.ok() && tries == 0) {
       link->note_alive();
@@ -313,8 +313,8 @@ void Core::on_reply(const RequestRef& request, Parsed reply) {
     return end(request, std::move(reply));
   }
   request->doubtful = request->doubtful || !was_not_done;
-  // This attempt has failed. So the request can have been executed (`reached`) only if some attempt
-  // so far has ended with an unknown outcome (`doubtful`).
+  // `reached` means that the request may have been executed. Now that this attempt has failed, that
+  // is true only if some attempt has ended with an unknown outcome (`doubtful`).
   request->reached = request->doubtful;
   router_.leave(request->node);
   retry(request, reply.status());

@@ -75,8 +75,9 @@ struct Request {
   // ---- the state of its attempts
   int tries = 0;
   size_t node = 0;  // the node of the last attempt
-  // The time at which the request was first sent, or zero. A retry reports the time since then in
-  // its AGE argument. LeaseClock keeps running while the machine is suspended.
+  // The time at which the request was first sent, or zero. The cluster remembers idempotency keys
+  // only for a limited time, so a retry reports the request's age (the AGE argument). LeaseClock
+  // keeps running while the machine is suspended.
   client::LeaseClock::time_point begun;
   bool reached = false;   // some attempt may have been executed
   bool doubtful = false;  // an earlier attempt has an unknown outcome
@@ -116,7 +117,8 @@ class Link : public std::enable_shared_from_this<Link> {
   void resume();
   // Fails the connection if the node has been silent for too long.
   void check(Time time);
-  // Restarts the read timeout, because the node has responded on another connection.
+  // Restarts the read timeout. Called when a reply on another connection shows that the same node
+  // is alive.
   void note_alive();
   [[nodiscard]] Time rests_until() const { return rests_until_; }
 

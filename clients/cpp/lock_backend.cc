@@ -13,9 +13,9 @@ std::string new_key() { return client::new_idempotency_key(); }
 
 bool is_forgotten(const Status& status) { return status.reason() == Reason::kForgotten; }
 
-// Finds out whether an acquire or upgrade request (`claim`) was granted, by reading the locks that
-// the owner holds now. Locks are reentrant, so holding a lock is not proof enough: an acquire was
-// granted only if the hold count exceeds `item.held`, the count before the request.
+// Finds out whether an acquire or upgrade (`claim`) with an unknown outcome was granted, by reading
+// the locks that the owner holds now. Locks are reentrant, so holding a lock is no proof: an
+// acquire was granted only if the hold count exceeds `item.held`, the count before the request.
 Result<Backend::Fate> Backend::fate_of(const Claim& claim, Asker asker) {
   std::map<std::string, Owner::Hold> held;
   for (bool more = true; more;) {

@@ -114,9 +114,9 @@ class Backend {
   // granted, and otherwise 0.
   [[nodiscard]] virtual Result<uint64_t> resolve_claim(const Claim& claim) = 0;
   [[nodiscard]] virtual Result<uint64_t> downgrade(const std::string& name) = 0;
-  // Releases a lock. The call can be retried safely at any time during the lease. If the
-  // idempotency key has expired, the backend compares the lock's hold count with `what.kept` to
-  // find out whether the release was already applied.
+  // Releases a lock. The call can be retried safely at any time during the lease, even after the
+  // idempotency key has expired. In that case, the release counts as already applied if the
+  // reentrant lock's hold count has dropped to `what.kept`.
   [[nodiscard]] Status give_back(const Return& what);
 
   // info(), list() and break_lock() work like those of LockSession.

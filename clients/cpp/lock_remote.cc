@@ -70,7 +70,7 @@ class RemoteBackend final : public locks::VerbBackend<RemoteBackend> {
       const Response response = exchange(request, is_over);
       const auto said = client::received<lock::Acquired>(response.body);
       if (said.ok()) {
-        // A missing token decodes as zero, which must not be mistaken for a grant.
+        // Every grant has a fencing token, so a successful response without one is invalid.
         return said->token.none() ? Result<uint64_t>(wire::not_expected({})) : said->token.value();
       }
       if (locks::is_forgotten(said.status())) {
@@ -112,9 +112,9 @@ class RemoteBackend final : public locks::VerbBackend<RemoteBackend> {
     return take(*answer);
   }
 
-  // Builds the LOCK.CALL command, which carries the request as JSON. The HTTP client's encoder is
-  // reused with a dummy route that has no path parameters, so that all fields end up in the JSON
-  // body. Only the lock domain is passed as a separate argument.
+  // Builds the command LOCK.CALL cluster verb domain json. The JSON comes from the HTTP client's
+  // encoder, which normally moves some fields into the URL path. A dummy route without path
+  // parameters keeps them in the JSON.
   template <class V>
   wire::RequestRef request_of(const V& verb, std::string_view key) {
     static constexpr verb::Verb kBareRoute = {.name = {}, .text = {}, .http = "POST /"};
@@ -145,7 +145,8 @@ class RemoteBackend final : public locks::VerbBackend<RemoteBackend> {
     return response.get();
   }
 
-  // The reply contains the id of the cluster and the fields of the result.
+  // Decodes the reply to LOCK.CALL: an array of the cluster's id and the result. Returns the
+  // result, and remembers the id from the first reply.
   Result<std::shared_ptr<client::Body>> read(wire::Parsed reply, const wire::Request& attempted) {
     if (!reply.ok()) {
       const Code code = reply.status().code();

@@ -17,9 +17,9 @@ Grants::Grant Grants::add(const std::vector<std::string>& names, uint64_t count,
     grant->locks.push_back({name, found == own.end() ? token : found->second});
   }
   const std::lock_guard guard(mutex_);
-  // Detect locks that this session had lost before it acquired them again (see mark_older()). The
-  // check needs the exact fencing token of each lock. For a single lock, that is `token`. For
-  // several locks, `token` is only the maximum, so the check needs the tokens in `own`.
+  // If a lock comes back with a larger fencing token than before, the session had lost it in
+  // between. Checking that needs each lock's exact token. For several locks, `token` is only the
+  // maximum, so the check is skipped unless `own` has the individual tokens.
   if (names.size() == 1 || !own.empty()) {
     for (const Held::Grant::Lock& lock : grant->locks) {
       mark_older(lock);
@@ -103,10 +103,9 @@ std::set<Grants::Grant> Grants::all() const {
   return grants_;
 }
 
-// Marks the lost locks among `asked`, and returns true if it found a new loss. `held` maps the
-// locks that the owner holds now to their fencing tokens. A lock is lost if it is missing there. A
-// larger token counts as a loss too (the lock was acquired again), unless the lock is being
-// upgraded.
+// Compares the locks that this session believes it holds (`asked`) with the names and fencing
+// tokens that the cluster reports (`held`). Marks a lock as lost if it is missing there, or if it
+// has a larger token without being upgraded. Returns true if it found a new loss.
 bool Grants::mark_broken(const std::set<Grant>& asked,
                          const std::map<std::string, uint64_t>& held) {
   const std::lock_guard guard(mutex_);
@@ -322,8 +321,8 @@ bool LockSession::State::pay() {
   return false;
 }
 
-// Pending releases are completed first, so that a delayed release cannot free the lock that this
-// call acquires.
+// Acquires the locks of `claim`. Earlier releases that got no response are retried first, because a
+// later retry could free the lock that this call acquires.
 Result<uint64_t> LockSession::State::acquire_claim(locks::Claim claim) {
   const Clock::time_point end = Clock::now() + nanos(claim.wait);
   bool is_settled = pay();
@@ -498,7 +497,8 @@ Result<uint32_t> Barrier::wait(Duration timeout) {
     RETURN_IF_ERROR(came);
     arrival_ = *came;
   }
-  // The counter is never reset. `full` is the value that it reaches when this round is complete.
+  // A barrier can be reused, and its arrival counter is never reset. `full` is the value that the
+  // counter reaches once all parties of the current round have arrived.
   const int64_t number = (arrival_ - 1) % parties_;
   const int64_t full = arrival_ - number - 1 + parties_;
   for (auto pause = std::chrono::milliseconds(1);; pause = std::min(pause * 2, kPauseMax)) {

@@ -42,7 +42,8 @@ class Grants {
  public:
   using Grant = std::shared_ptr<Held::Grant>;
 
-  // Records a grant. A lock gets its token from `own` if it is listed there, and `token` otherwise.
+  // Records the locks of one acquire call. The cluster returns only their largest fencing token,
+  // `token`. `own` can give the exact tokens of individual locks.
   Grant add(const std::vector<std::string>& names, uint64_t count, uint64_t token,
             const std::map<std::string, uint64_t>& own = {});
   // Returns true if the session already has a grant of any of these locks.
@@ -60,19 +61,21 @@ class Grants {
   // larger token does not mark this lock as lost.
   void begin_upgrade(const std::string& name);
   void end_upgrade();
-  // Sets the new token in all grants of the lock.
+  // After an upgrade, stores the new fencing token in all grants of the lock.
   void set_token(const std::string& name, uint64_t token);
 
   // Returns a copy of the current grants for mark_broken(). Take it before querying the cluster: a
   // grant that is added later may be missing from the response, and must not count as lost.
   [[nodiscard]] std::set<Grant> all() const;
-  // Compares `asked`, a snapshot from all(), with `held`, the owner's locks and tokens according to
-  // the cluster. A lock that the owner no longer holds is marked as lost, unless the application
-  // has released it since the snapshot. Returns true if any lock was newly marked.
+  // Finds the locks that another client has force-released. Compares `asked`, a snapshot from
+  // all(), with `held`, the owner's locks and tokens according to the cluster. A lock that the
+  // owner no longer holds is marked as lost, unless the application has released it since the
+  // snapshot. Returns true if any lock was newly marked.
   bool mark_broken(const std::set<Grant>& asked, const std::map<std::string, uint64_t>& held);
 
  private:
-  // Marks the lock `newest.name` as lost in every grant that holds it with a smaller token.
+  // A lock that is acquired again gets a larger token only if it was lost in between. So this marks
+  // `newest.name` as lost in every grant that has it with a smaller token.
   void mark_older(const Held::Grant::Lock& newest);
 
   mutable std::mutex mutex_;
@@ -132,8 +135,8 @@ struct LockSession::State {
   // The tokens of all locks that the owner holds.
   using Tokens = std::map<std::string, uint64_t>;  // by name
   [[nodiscard]] Result<Tokens> tokens(locks::Asker asker);
-  // Sends the pending lock releases. If some remain, returns false and wakes the lease renewal
-  // thread to retry them.
+  // Sends the lock releases that no node has confirmed yet. If some remain, returns false and wakes
+  // the lease renewal thread to retry them.
   [[nodiscard]] bool pay();
   // Acquires or upgrades the locks that `claim` requests, and returns the fencing token.
   [[nodiscard]] Result<uint64_t> acquire_claim(locks::Claim claim);

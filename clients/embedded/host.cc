@@ -25,8 +25,8 @@ class LocalWatch final : public Watch::State {
   void leave() override { has_left_ = true; }
   [[nodiscard]] bool has_left() const { return has_left_; }
 
-  // Sets a callback that is posted to the node's event loop when the queue has room again. The
-  // callback must be cleared before the loop is destroyed.
+  // Changes wait in a bounded queue until the application reads them. `wake` is posted to the
+  // node's event loop when that queue has room again. Clear it before the loop is destroyed.
   void set_wake(UniqueFunction<void()> wake) {
     const std::lock_guard lock(wake_mutex_);
     wake_ = std::move(wake);
@@ -59,9 +59,9 @@ class Sink final : public kv::Watches::Sink {
   }
 
   [[nodiscard]] bool has_left() const override { return watch_->has_left(); }
-  // Returns true if the watch's queue can accept more changes. In that case it also calls
-  // on_room(), to avoid a lost wake-up: takes_more() may clear the queue's "full" flag, and without
-  // that flag the queue never triggers the callback passed to notify_on_room().
+  // Returns true if the watch's queue can accept more changes. The queue triggers the callback from
+  // notify_on_room() only while its "full" flag is set, and takes_more() may clear that flag. So
+  // this function triggers the callback itself, to avoid a lost wake-up.
   [[nodiscard]] bool has_room() const override {
     const bool has_room = watch_->takes_more();
     if (has_room) {

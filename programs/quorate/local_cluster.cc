@@ -41,7 +41,8 @@ std::vector<char*> pointers_to(const std::vector<std::string>& words) {
 }
 
 // Appends everything from the pipe `source` to `text`, until all its writers have closed it.
-// Returns false if the deadline `end` passes or a blocked signal arrives first.
+// Returns false if the deadline `end` passes or the program is interrupted first, as by Ctrl-C (see
+// HeldSignals).
 bool read_all(int source, std::string& text, std::chrono::steady_clock::time_point end) {
   std::array<char, 4096> bytes;
   while (std::chrono::steady_clock::now() < end && !HeldSignals::came()) {

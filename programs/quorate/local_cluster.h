@@ -19,9 +19,9 @@
 
 namespace quorate::cli {
 
-// Blocks SIGINT, SIGTERM and SIGHUP while it exists, so that the tour can clean up first. The
-// destructor unblocks them. A pending signal then ends the process, and the shell sees that the
-// program was interrupted.
+// Blocks SIGINT, SIGTERM and SIGHUP while it exists, so that `quorate tour` can clean up before it
+// exits. The destructor unblocks them. A pending signal then ends the process, and the shell sees
+// that the program was interrupted.
 class HeldSignals {
  public:
   HeldSignals();

@@ -173,7 +173,8 @@ void Machine::turn(Instant until) {
   wait(until);
   const Instant time = now();
   for (auto& [process, monitor] : kept_) {
-    // The process has exited, but its background children would block if their pipes filled up.
+    // This process has exited, but its background children, such as a fixture's server, live on.
+    // Keep reading their output, or they would block on a full pipe.
     (void)monitor->read(time);
   }
   for (auto at = slots_.begin(); at != slots_.end();) {

@@ -47,8 +47,8 @@ class Machine {
   }
   // Starts a pytest process like the overload above, but with its own options.
   void open_pytest(uint32_t slot, const Command& command, PytestOptions options);
-  // Tells the pytest processes that are waiting for another file to tear down their fixtures. Call
-  // it when there is currently no file left to give them.
+  // Makes idle pytest processes tear down their fixtures. A process is idle while it waits for its
+  // next test file. Call this when there is currently no file left to give them.
   void end_fixtures(Fixtures which = Fixtures::kAll) const;
   // Makes pytest processes skip the tests that have not started yet.
   void stop() const;

@@ -122,7 +122,7 @@ void CommandMonitor::end(Ending ending, Instant now) {
     }
   }
   if (left_behind_ && report.message.empty()) {
-    report.message = "it left a process behind that kept its output pipe open";
+    report.message = "the test left a process behind that kept its output pipe open";
   }
   emit(std::move(result));
   emit({Event::Type::kEnded, process_.id, now, {}, {}, {}, ending});

@@ -129,8 +129,9 @@ std::optional<PlainRun> find_plain_run(const std::string& folder) {
                                                "QUORATE_PYTEST_START=" + text_of(note, "start")});
 }
 
-// Makes pytest load our plugin, which writes the results to `report_path`. This uses environment
-// variables, because pytest-xdist would pass a command-line option on to its worker processes.
+// Makes pytest load our plugin, which writes the results to `report_path`. Only the main pytest
+// process should load it. So this uses environment variables, which the plugin then restores. A
+// command-line option would be passed on to the worker processes of pytest-xdist.
 void observe_pytest(Environment& environment, const std::string& folder,
                     const std::string& report_path) {
   json::object settings;

@@ -3,8 +3,8 @@
 // another.
 //
 // The other end of the protocol is quorate_pytest.py. The worker reads only after it has sent
-// "ready", so messages to it are held back until then. Otherwise both sides could deadlock on full
-// pipes.
+// "ready", so messages to it are held back until then. Otherwise each side could block writing to
+// a full pipe that the other side is not reading.
 #pragma once
 
 #include <boost/json/object.hpp>
@@ -82,8 +82,8 @@ class PytestMonitor : public Monitor {
 
   Descriptor to_worker_;
   Descriptor from_worker_;
-  // The ID of the test run. If an event belongs to no test file, this ID is put into its
-  // Report::group, so that the receiver can still tell which run the event belongs to.
+  // The ID of the test run. It is put into Report::group of the events that belong to no test file,
+  // such as the process's log, so that the receiver can tell which run they belong to.
   std::string run_;
   std::string line_;           // an incomplete message
   std::deque<Process> files_;  // queued by give(); the first is running if has_begun_
@@ -93,7 +93,8 @@ class PytestMonitor : public Monitor {
   bool has_begun_ = false;
   bool was_ready_ = false;  // the worker has sent "ready" at least once
   bool is_waiting_ = false;
-  // True while the process waits for its next file with the previous file's fixtures still set up.
+  // Consecutive test files can share fixtures, so the process asks for its next file before it
+  // tears down those of the current file. True while the process waits at that point.
   bool asks_for_next_ = false;
   bool was_aborted_ = false;
 };

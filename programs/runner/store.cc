@@ -230,7 +230,8 @@ Result<PastRun> Store::run(const std::string& id) const {
                   "there is no run " + run.id + "; the last one is " + std::to_string(all.back()));
   }
   if (number_of(facts[0], "format") > kHistoryFormat) {
-    return Status(Code::kPreconditionFailed, "run " + run.id + " was written by a later release");
+    return Status(Code::kPreconditionFailed,
+                  "run " + run.id + " was written by a later release: upgrade Quorate to read it");
   }
   run.date = text_of(facts[0], "date");
   run.summary = text_of(facts[0], "summary");

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Runner: runs many seeds of many plans, each in a child process, so that a failed assertion ends
-// only one seed.
+// Runner: runs simulation scenarios (plans) with many random seeds. Each seed runs in a child
+// process, so that a failed assertion ends only that seed.
 //
 // Seed i runs plan number i modulo the number of plans, or the one plan that was requested. Each
 // failure is printed with the command that replays it. A plan lists rare events that must occur in
@@ -49,8 +49,8 @@ struct Totals {
   uint64_t first_failure_seed = 0;
 };
 
-// The linearizability checker gives up on a register whose history has too many possible orders. A
-// run still passes if that happens at most once per kSeedsPerUndecided seeds.
+// The linearizability checker gives up if the operations on one value have too many possible
+// orders. A run still passes if that happens at most once per kSeedsPerUndecided seeds.
 inline constexpr uint64_t kSeedsPerUndecided = 100;
 
 [[nodiscard]] bool passed(const Totals& totals);

@@ -44,13 +44,14 @@ class Barriers {
   }
   // Returns true if the next checkpoint has been due for a whole interval.
   [[nodiscard]] bool is_overdue() const { return Clock::now() >= next_ + pause_; }
-  // Returns the name of the next checkpoint. A complete name also lists the earlier files that the
-  // checkpoint depends on; StateLog::add() fills in that part later.
+  // Returns the file name of the next checkpoint. The name of an incremental checkpoint also has
+  // the number of the full checkpoint that it builds on; StateLog::add() fills that in later.
   [[nodiscard]] CheckpointName next() const {
     return {.attempt = store_->attempt(), .number = number_ + 1};
   }
   // A callback that serializes the job's state into the checkpoint. It also sets the parts of the
-  // file name that describe dependencies between files (CheckpointName). Runs on the writer thread.
+  // file name that say how incremental checkpoints build on each other (CheckpointName). Runs on
+  // the writer thread.
   using Fill = std::function<Status(Checkpoint&)>;
   // Starts a thread that calls `fill` and then stores the checkpoint. `since` is the time at which
   // the job paused to capture its state. The checkpoint's duration and the interval until the next

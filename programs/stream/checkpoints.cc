@@ -26,8 +26,9 @@ namespace {
 constexpr std::string_view kOneMachine = "checkpoint";
 constexpr std::string_view kPart = "-part";
 
-// Returns true if `file` is needed to restore the checkpoint `by`. An incremental checkpoint needs
-// its own file and all "-part" files since the last full checkpoint, whose number is by.first.
+// Returns true if `file` is needed to restore the checkpoint `by`. An incremental checkpoint builds
+// on all files since the last full checkpoint, whose number is by.first. The names of those files
+// end in "-part" (see CheckpointName).
 bool is_needed(const CheckpointName& file, const CheckpointName& by) {
   const bool is_between = by.first <= file.number && file.number < by.number;
   // A compaction merges incremental files into one full file (first == 0), which gets the same

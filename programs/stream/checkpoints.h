@@ -6,7 +6,8 @@
 //   sources ... |n| ... operators ... |n| ... sinks     positions, state, and the rows since n-1
 //
 // The sinks write those rows once the checkpoint is complete. After a restart they write them
-// again, which is idempotent. So each row appears exactly once, no matter when the process dies.
+// again, in a way that creates no duplicates (for example, with the same sequence numbers). So each
+// row appears exactly once, no matter when the process dies.
 #pragma once
 
 #include <cstdint>
@@ -36,7 +37,8 @@ namespace quorate::stream {
 struct CheckpointName {
   uint64_t attempt = 0;
   uint64_t number = 0;
-  // The number of the earlier checkpoint whose file has the full state; 0 if this file has it.
+  // An incremental checkpoint saves only changes. This is the number of the earlier checkpoint with
+  // the full state that it builds on; 0 if this file has the full state.
   uint64_t first = 0;
   bool is_part = false;
 
@@ -46,8 +48,8 @@ struct CheckpointName {
 };
 
 // Returns those of `files` that can be deleted, because no checkpoint in `kept` depends on them.
-// `attempt` is the caller's attempt number. Files of later attempts are never returned, because the
-// caller cannot know which of them are still needed.
+// `attempt` numbers the caller's execution of the job. Files of later attempts are never returned,
+// because the caller cannot know which of them are still needed.
 [[nodiscard]] std::vector<std::string> needless_files(const std::vector<std::string>& files,
                                                       const std::vector<std::string>& kept,
                                                       uint64_t attempt);

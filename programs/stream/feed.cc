@@ -76,8 +76,8 @@ Status Feed::read() {
   work_ += waits ? Clock::duration() : Clock::now() - begin - delivered;
   RETURN_IF_ERROR(push_skipped());
   // Advance the watermark even if no rows have arrived. At the end of input, it becomes kEndOfTime.
-  // Until then, it follows the clock if the table uses arrival time, and otherwise
-  // source_->limit(). A source that reports kEndOfTime has no limit, and does not advance it.
+  // Until then, it follows the clock if the table uses arrival time, and otherwise the source's
+  // slowest partition. An unpartitioned source reports kEndOfTime for that, which is ignored.
   const Time limit = !*more           ? kernel::kEndOfTime
                      : goes_by_clock_ ? arrival_time()
                                       : source_->limit();

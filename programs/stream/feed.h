@@ -92,8 +92,9 @@ class Feed {
   };
   void note(Progress progress);
   [[nodiscard]] const std::vector<std::string>& positions() const { return positions_; }
-  // Returns the source positions of the checkpoints completed since the last call. The job passes
-  // these positions to its reader threads, so that the sources can release all earlier input.
+  // Returns the source positions of the checkpoints completed since the last call. Input before
+  // these positions will never be replayed. The job passes them to its reader threads, so that a
+  // queue source, for example, can acknowledge its messages.
   [[nodiscard]] std::vector<std::string> take_released() { return std::exchange(released_, {}); }
 
  private:
@@ -126,8 +127,8 @@ class Feed {
   Time grain_ = 0;      // every window ends at a multiple of this; 0: no windows
   size_t columns_ = 0;  // number of table columns; the watermark column follows them
   size_t time_column_ = 0;
-  // The indexes of the columns that receive the arrival time. If the arrival time is also the event
-  // time (goes_by_clock_), the watermark column is among them.
+  // The indexes of the columns that the feed fills with the time at which it read the row (the
+  // arrival time). If that is also the event time, the watermark column is among them.
   std::vector<size_t> arrival_columns_;
   bool goes_by_clock_ = false;  // the event time is the arrival time
   Time time_ = kernel::kBeginOfTime;

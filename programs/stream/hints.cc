@@ -63,12 +63,12 @@ std::string_view advice_for(const kernel::Node& node) {
   switch (node.kind) {
     case kernel::Node::Kind::kJoin:
       return node.is_interval ? "Join rows that are closer in time"
-                              : "Join rows that are close in time with BETWEEN, or give its tables "
-                                "the option keep";
+                              : "Join rows that are close in time with BETWEEN, or give the tables "
+                                "the option keep, which limits how long their rows are retained";
     case kernel::Node::Kind::kSession: return "Use a shorter gap";
     case kernel::Node::Kind::kAggregate:
     case kernel::Node::Kind::kQuery: return "Use shorter windows, or fewer groups";
-    default: return "Let idle keys expire with the option state_ttl of its tables";
+    default: return "Let idle keys expire with the option state_ttl of the input tables";
   }
 }
 

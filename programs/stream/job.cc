@@ -65,11 +65,12 @@ const kernel::Node* find_upstream(const kernel::Plan& plan, const kernel::Node& 
   return found;
 }
 
-// Returns the time windows of a plan, which tell a Feed when a window may close.
+// Returns the time windows of a plan, so that the reader of an input table (Feed) knows at which
+// times a window may close.
 //
-// If a node reads the output of a sliding window aggregation, the result has the aggregation's
-// window in place of the node's own. The node declares a tumbling window (slide == size), but in
-// fact closes a window after every slide of the aggregation.
+// A node that reads the output of a sliding window aggregation is a special case. It declares a
+// tumbling window (slide == size), but closes a window after every slide of the aggregation. So the
+// aggregation's window is returned for that node.
 std::vector<kernel::Window> timed_windows(const kernel::Plan& plan) {
   std::vector<kernel::Window> windows;
   for (const kernel::Node& node : plan.nodes) {
@@ -243,13 +244,15 @@ Status Job::claim(const kernel::Statement& query) {
     if (is_alone && first != claim) {
       return Status(Code::kInvalidArgument,
                     "table " + claim.table + (claim.writes ? " writes " : " reads ") + place +
-                        ", which table " + first.table + (first.writes ? " writes" : " reads"));
+                        ", which table " + first.table + (first.writes ? " writes" : " reads") +
+                        ". The two uses conflict");
     }
   }
   return Status::success();
 }
 
-// Fails if the table is not accessible where this job runs.
+// Fails if this job cannot access the table. A local job needs --cluster for a table that is stored
+// in a cluster, and a job in a cluster cannot use standard input or output.
 Status Job::check_place(const kernel::Table& table) const {
   if (is_in_cluster(table) && cluster_ == nullptr && output_ != Output::kRefused) {
     return Status(
@@ -259,7 +262,7 @@ Status Job::check_place(const kernel::Table& table) const {
   const std::string connector = option(table, "connector");
   if (output_ == Output::kRefused && (connector == "stdin" || connector == "stdout")) {
     return Status(Code::kInvalidArgument,
-                  "table " + table.name + ": a job in a cluster has no " + connector);
+                  "table " + table.name + ": a job in a cluster cannot use " + connector);
   }
   return Status::success();
 }
@@ -521,8 +524,8 @@ Status Job::flush() {
   return Status::success();
 }
 
-// Shows the result that the query would have if the input ended now, by signalling the end of input
-// to a copy of the graph.
+// Shows an interim result of a query that emits rows only when its input ends. The end of input is
+// signalled to a copy of the query's operators, so that the query itself can continue.
 Status Job::preview(Running& query) {
   const auto& nodes = query.plan->nodes;
   if (std::none_of(nodes.begin(), nodes.end(), waits_for_end) || query.plan->is_updating()) {
@@ -706,8 +709,9 @@ bool keeps_state(const kernel::Node& node) {
 
 }  // namespace
 
-// Appends a description of the plan, and of the materialized views that it reads. Returns true if
-// any of them keeps state.
+// Appends a description (the "shape") of the plan and of the materialized views that it reads.
+// Checkpoints store the shape, so that a restart can detect an edited query. Returns true if the
+// plan or any of those views keeps state.
 bool Job::add_shape(const kernel::Plan& plan, std::string& text) const {
   bool has_state = false;
   for (const kernel::Node& node : plan.nodes) {
@@ -749,8 +753,8 @@ Result<Barriers::Fill> Job::save() {
   writer.u8(CheckpointImage::kVersion);
   writer.bytes(kernel::engine_version());
   writer.varint(feeds_.size() + 1);
-  // A dummy source with an empty name stores the wall clock time and the versions ("marks") of the
-  // tables that the job changes. Marks reveal an outdated checkpoint (see worker/table_marks.h).
+  // Job-wide data is encoded as a source with an empty name: the wall clock time, and the versions
+  // of the tables that the job changes, which reveal an outdated checkpoint (worker/table_marks.h).
   writer.bytes("");
   writer.bytes(has_marks() ? save_marks() : "");
   writer.varint(sizeof(uint64_t));
@@ -811,8 +815,8 @@ Status Job::restore(const Checkpoint& checkpoint) {
     const auto feed = feeds_.find(name);
     if (feed == feeds_.end() && added != feeds_.end()) {
       return Status(Code::kPreconditionFailed,
-                    "the source " + name + " is gone and " + added->first +
-                        " is new. If it was renamed, its rows would be read twice. " +
+                    "the source " + name + " was removed from the script, and " + added->first +
+                        " was added. If this is a rename, the rows would be read twice. " +
                         kUndoOrStartOver);
     }
     if (feed == feeds_.end()) {
@@ -864,7 +868,7 @@ Status Job::restore_queries(const Checkpoint& checkpoint, const CheckpointImage&
       // may be edited between runs, so the saved watermarks may belong to different operators.
       RETURN_IF_ERROR(query.shape.empty() ? Status::success() : (*found)->graph->restore(of_query));
       RETURN_IF_ERROR((*found)->sink->resume(query.rows));
-      // Write the checkpoint's output rows, in case the previous process died before it did so.
+      // Rows reach the sink only after their checkpoint, so a crash may have left them unwritten.
       const auto table = tables_.find(std::string(query.target));
       const auto choice = table == tables_.end() ? "" : option(table->second, "if_unconfirmed");
       const auto age = clock_time() - static_cast<int64_t>(image.taken_at);
@@ -872,8 +876,8 @@ Status Job::restore_queries(const Checkpoint& checkpoint, const CheckpointImage&
     }
   }
   RETURN_IF_ERROR(check_new_queries(restored));
-  // An incremental checkpoint can build on the restored files only if they belong to this job and
-  // the list of queries is unchanged. Otherwise, reset log_ to force a full checkpoint.
+  // An incremental checkpoint builds on the restored files. Force a full checkpoint, by resetting
+  // log_, if the list of queries has changed or the job started from another job's checkpoint.
   const bool is_same =
       std::equal(running_.begin(), running_.end(), restored.begin(), restored.end(),
                  [](const Running& one, const Running* old) { return &one == old; });
@@ -1183,7 +1187,8 @@ class Job::Copy final : public Part {
   // Passes the main job's watermark to the operators of a reader thread, so that they recognize
   // late rows. kEndOfTime (the end of input) is not passed on: it would make every reader emit a
   // result for a query such as count(*), which only the main job may do.
-  // REQUIRES: the operators hold no state, so that the new watermark closes no window.
+  // REQUIRES: the operators hold no state (collect() moves it to the main job), so that the new
+  // watermark closes no window in this thread.
   static Status tell(Feed& feed, Time time) {
     return time == kernel::kEndOfTime ? Status::success() : feed.advance(time);
   }
@@ -1207,9 +1212,9 @@ class Job::Copy final : public Part {
 };
 
 Status Job::read_in_parts() {
-  // Finish closing any window that a single-threaded run left half closed in the checkpoint. The
-  // downstream operators must receive all rows of that window before merge() passes them a newer
-  // watermark from the reader threads.
+  // A single-threaded run closes a large window in steps, and may have taken the checkpoint between
+  // two steps. Finish that window now: the downstream operators must receive all of its rows before
+  // merge() passes them a newer watermark from the reader threads.
   RETURN_IF_ERROR(catch_up(nullptr));
   Order order;
   for (const auto& [name, feed] : feeds_) {
@@ -1340,8 +1345,8 @@ Status Job::update(bool is_seen) {
                                    [](const Running& one) { return one.graph->is_full(); });
   const bool has_rested = rest >= kRestPerUpdate * update_took_;
   const bool is_due = rest >= (barriers_ ? kUpdatePauseWithCheckpoints : kUpdatePause);
-  // In a job without checkpoints, `is_seen` means that the job is about to wait for input, possibly
-  // for ever. The buffered rows must be processed first, to bring the output up to date.
+  // `is_seen` means that results would become visible right away. Without checkpoints, it is set
+  // just before the job waits for input, possibly for ever, so the rows must be processed now.
   if (!is_full && !(is_seen && !barriers_) && !(has_rested && (is_seen || is_due))) {
     return Status::success();
   }

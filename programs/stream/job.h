@@ -44,7 +44,7 @@ class Job {
   //   kTable       they are shown as a table on the terminal
   //   kNowhere     they are discarded
   //   kRefused     the query is rejected, because a job in a cluster has no standard output
-  //   kValidated   the job is only checked, never run; it is planned as if tables were unbounded
+  //   kValidated   there are none: the job is only checked, as if its tables were unbounded
   enum class Output { kLines, kTable, kNowhere, kRefused, kValidated };
 
   // Plans the scripts. Later scripts can use the tables of earlier ones. `cluster` provides the
@@ -166,8 +166,9 @@ class Job {
   [[nodiscard]] Status barrier(bool is_last);
   [[nodiscard]] Result<Barriers::Fill> save();
   [[nodiscard]] Status restore(const Checkpoint& checkpoint);
-  // Called when a checkpoint is complete. The sinks write the output rows stored in the checkpoint,
-  // and the sources release the input that was read before the checkpoint.
+  // Called when a checkpoint is complete. The sinks now write the output rows that were held back
+  // and stored in the checkpoint. The sources may discard earlier input, which will never be
+  // replayed; a queue source, for example, acknowledges its messages.
   [[nodiscard]] Status publish();
   // Compacts the checkpoint files into one on another thread, once the incremental changes in them
   // are as large as the full state.
@@ -218,8 +219,8 @@ class Job {
   std::shared_ptr<const std::string> head_;
   std::optional<Barriers> barriers_;     // declared after the members that its thread uses
   std::future<Result<Joined>> joining_;  // compaction in progress; uses the store of barriers_
-  // catch_up() closes a large window in steps. While input rows are waiting, the next step does not
-  // start before this time, so that the job can read those rows.
+  // catch_up() emits the results of a large window in steps. While input rows are waiting, the next
+  // step does not start before this time, so that the job can read those rows.
   std::chrono::steady_clock::time_point next_catch_up_;
   std::chrono::steady_clock::time_point updated_ = std::chrono::steady_clock::now();
   std::chrono::steady_clock::duration update_took_ = {};

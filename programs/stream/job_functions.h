@@ -22,8 +22,8 @@ class JobFunctions final : public kernel::Outside {
   JobFunctions(std::string python, Cluster* cluster)
       : python_(std::move(python)), cluster_(cluster) {}
 
-  // Makes a reader thread's instance share the failure counters of `whole`, the main job's
-  // instance. Call it before any function runs.
+  // Each reader thread has its own JobFunctions. This call makes it count its failed function calls
+  // in `whole`, the main job's instance. Call it before any function runs.
   void report_to(const JobFunctions& whole) { failures_ = whole.failures_; }
   // Starts the Python processes, so that errors in the source code of a Python function are
   // reported before any row is read.

@@ -19,7 +19,8 @@ Result<std::unique_ptr<Parts>> Parts::start(size_t count, const Make& make) {
           }
         });
   }
-  // Wait for all threads even after a failure, since they use `make`.
+  // Wait until every thread has created its Part, even if one has failed. The threads hold a
+  // reference to `make`, which is only valid during this call.
   Status status;
   for (std::future<Status>& one : made) {
     const Status result = one.get();
@@ -85,7 +86,8 @@ void Parts::run(Runner& runner, Part& part) {
       }
     }
     if (order != nullptr) {
-      // If an earlier work() has failed, return its error as the result of this collect().
+      // Between calls of collect(), this thread runs work() and has no caller to report an error
+      // to. Such an error is therefore returned by the next collect().
       answer.set_value(failure.ok() ? part.collect(*order) : Result<PartialResult>(failure));
       has_work = true;
       continue;

@@ -9,22 +9,24 @@
 namespace quorate::stream {
 namespace {
 
-// A checkpoint larger than this is kept as a file, which later checkpoints refer to. The contents
-// of a smaller checkpoint are copied into the next one. A small state thus needs no files, and a
-// cluster can store it in the Raft log.
+// An incremental checkpoint needs the contents of the earlier ones. A checkpoint larger than this
+// is kept as a file, which later checkpoints refer to. The contents of a smaller checkpoint are
+// copied into the next one. A small state thus needs no files, and a cluster can store it in the
+// Raft log.
 constexpr size_t kRepeatedBytesMax = 256 << 10;
-// With this many files, a full checkpoint is forced, because a restart must read all of them. The
-// limit is reached only if compaction keeps failing.
+// Once the state is spread over this many incremental checkpoint files, a full checkpoint is
+// forced, because a restart must read all of them. The limit is reached only if compaction keeps
+// failing.
 constexpr size_t kFilesMax = 1024;
-// A state up to this size is never compacted. It is simply saved in full again, which takes only
-// milliseconds.
+// Compaction merges incremental checkpoint files into one. A state up to this size is simply saved
+// in full again instead, which takes only milliseconds.
 constexpr size_t kRewrittenBytesMax = 8 << 20;
 
 }  // namespace
 
 kernel::Scope StateLog::next() const {
-  // If files_ is empty, the last checkpoint was too small to be kept as a file. An incremental
-  // checkpoint would have to copy it and add the changes, so a full checkpoint is smaller.
+  // If files_ is empty, there is no earlier file that an incremental checkpoint could refer to. It
+  // would have to repeat the last checkpoint and add the changes, so a full checkpoint is smaller.
   const bool is_repeated = files_.empty();
   const bool is_cheap = is_long() && whole_bytes_ <= kRewrittenBytesMax;
   return is_repeated || is_cheap || files_.size() >= kFilesMax ? kernel::Scope::kAll

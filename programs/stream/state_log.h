@@ -67,8 +67,8 @@ class StateLog {
   void end_file(const CheckpointName& name);
 
   std::vector<File> files_;
-  // The saved states that are not in any file of files_ yet. Each new incremental checkpoint
-  // contains a copy of them.
+  // Only some checkpoints are kept as files (files_). These are the states saved since the last
+  // such file. Each new incremental checkpoint must contain a copy of them.
   std::vector<std::string> states_;
   size_t states_bytes_ = 0;
   size_t whole_bytes_ = 0;  // size of the last full state; 0: there is none yet

@@ -100,7 +100,8 @@ void Steps::add_query(size_t query, const std::vector<Work>& nodes, const Work& 
     Work& step = work[steps[node]];
     step.time += nodes[node].time;
     step.keys.add(nodes[node].keys);
-    // Several queries may read the same table, so the maximum avoids counting its rows twice.
+    // A step's row count is that of its first operator. Queries that read the same table share that
+    // table's step, so take the maximum: a sum would count the same rows twice.
     step.rows = is_first[node] ? std::max(step.rows, nodes[node].rows) : step.rows;
   }
   work[result].time += sink.time;

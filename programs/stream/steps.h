@@ -28,8 +28,9 @@ class Steps {
 
   explicit Steps(Clock::time_point begin = Clock::now()) : since_(begin) {}
 
-  // Adds a query that writes to the table `target`. All copies of a job must add their queries in
-  // the same order. `names` maps a Python function to the display name of the step that calls it.
+  // Adds a query that writes to the table `target`. Each reader thread has a copy of the job, and
+  // all copies must add their queries in the same order. `names` maps a Python function to the
+  // display name of the step that calls it.
   using Names = std::map<std::string, std::string>;
   void add(const kernel::Plan& plan, const std::string& target, const Names& names = {});
 
@@ -56,8 +57,8 @@ class Steps {
   };
   struct Query {
     std::vector<size_t> steps;  // for each plan node, the index of its step
-    // For each plan node, true if it is the first node of its step. A step's input rate counts only
-    // the rows that this node receives.
+    // A step that the user sees may consist of several plan nodes. This marks the first node of
+    // each step, whose input rows give the step's input rate.
     std::vector<bool> is_first;
     size_t result = 0;
   };

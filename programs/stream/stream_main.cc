@@ -275,8 +275,8 @@ int start(const Command& command, const Options& options) {
     return fail(job.status());
   }
   warn_of_cross_products(**job);
-  // Warn about queries that will never emit a final result. The warning is not needed on a
-  // terminal, where the user sees their preliminary results.
+  // Warn about queries that wait for the end of an endless source, and so never emit a row. The
+  // warning is not needed on a terminal, where the user sees their preliminary results.
   if (command.name == "run" && !terminal) {
     warn_of_silence(**job);
   }

@@ -57,9 +57,9 @@ Result<kernel::Chain> compile_key(kernel::Engine& engine, const kernel::Table& t
 // for a UNION ALL whose branches emit rows in no defined order relative to each other.
 enum class Pace : uint8_t { kEvents, kWindows, kSessions, kEnd, kMixed };
 
-// Returns the Pace of the plan node `number`, by following its inputs. As a side effect, it makes
-// the session and lookup nodes that it visits keep their rows in order. Sets `has_union` if it
-// visits a UNION ALL.
+// Returns when the plan node `number` emits its rows, by following its inputs. The last row written
+// for a key wins, so this also makes the session and lookup nodes that it visits keep their rows in
+// order. Sets `has_union` if it visits a UNION ALL.
 Pace find_pace(kernel::Plan& plan, size_t number, const FindView& view, bool& has_union) {
   using enum kernel::Node::Kind;
   kernel::Node& node = plan.nodes[number];
@@ -123,8 +123,8 @@ Status prepare_updates(kernel::Engine& engine, const kernel::Table& target, kern
           "other. For GROUP BY a, b, declare the table with PRIMARY KEY (a, b). If a alone "
           "identifies a row, write GROUP BY a, and select any_value(b) instead of b");
     }
-    // The table's key is the only GROUP BY column, so it is unique. The aggregation can emit
-    // upserts directly, and the final node that checks keys is removed.
+    // The plan's last node computes the net change for each key of the table. It is not needed if
+    // the key is the only GROUP BY column: the aggregation can then emit upserts directly.
     if (columns.size() == 1) {
       totals.gives_upserts = true;
       plan.nodes.pop_back();
@@ -154,8 +154,9 @@ Status prepare_final_rows(kernel::Engine& engine, const kernel::Table& target, k
     return Status(Code::kInvalidArgument,
                   "table " + target.name +
                       ": the last row written for a key wins, but the branches of this UNION ALL "
-                      "have no common order. They must all be events, or all be results of tumble "
-                      "or hop. Give each branch its own INSERT and distinct keys");
+                      "have no common order. Either all branches must emit rows as events arrive, "
+                      "or all must use tumble or hop windows. To mix them, give each branch its "
+                      "own INSERT and distinct keys");
   }
   auto chain = compile_key(engine, target);
   RETURN_IF_ERROR(chain);

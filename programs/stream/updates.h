@@ -11,7 +11,8 @@ namespace quorate::stream {
 // Returns the plan of the materialized view with this name, or null for any other table.
 using FindView = std::function<kernel::Plan*(const std::string&)>;
 
-// Makes the plan emit upserts if the table has a key. Fails if the table cannot accept the result.
+// Adapts the plan of a query that can retract rows to its output table. If `target` has a key, the
+// plan will emit upserts. Fails if the table cannot accept the result.
 [[nodiscard]] Status prepare_updates(kernel::Engine& engine, const kernel::Table& target,
                                      kernel::Plan& plan);
 // Adapts an append-only plan to a table with a key, where the last row for each key wins. Rows that

@@ -119,7 +119,7 @@ std::string digest_of_file(const std::string& path, uint64_t size) {
   return count == 0 ? text : "";  // a negative count is a read error
 }
 
-// Wire format: "DIGEST OFFSET SIZE\n", followed by SIZE bytes.
+// Appends a chunk of a file to `out`, as "DIGEST OFFSET SIZE\n" followed by SIZE bytes.
 void put_piece(const Piece& piece, std::string& out) {
   out.append(piece.digest).append(" ").append(std::to_string(piece.offset)).append(" ");
   out.append(std::to_string(piece.bytes.size())).append("\n").append(piece.bytes);

@@ -167,7 +167,8 @@ class Calls {
   [[nodiscard]] Result<std::string> address_of_output(const NewRun& run, runner::TaskPosition task);
   [[nodiscard]] Result<std::vector<runner::WorkerState>> workers(const std::string& pool);
   [[nodiscard]] Result<client::Received<verbs::RunView>> info(const NewRun& run);
-  // Returns the audit records of all tasks, fetching as many pages as needed.
+  // Returns, for every task, the log indexes of its final lease and of its verdict. They let a
+  // client verify that each result was counted exactly once. Fetches as many pages as needed.
   [[nodiscard]] Result<verbs::ProofPage> audit(const NewRun& run);
   using SeeTest = std::function<void(const verbs::HistoryView& test)>;
   [[nodiscard]] Status history(const std::string& pool, const std::string& suite, bool flaky,

@@ -85,8 +85,8 @@ constexpr Duration kOutageMax = Duration::seconds(60);  // longest cluster outag
 // After waiting this long for a worker, the client prints what it is waiting for.
 constexpr Duration kSilence = Duration::seconds(1);
 constexpr Duration kShortPoll = Duration::millis(10);
-// The timeout of the first long poll for the command's state. That poll returns early only when the
-// command ends, not when it starts, so a short command needs only one poll.
+// After submitting the command, the client first waits this long for it to end, ignoring other
+// state changes. A short command then needs only one poll.
 constexpr Duration kShort = Duration::millis(30);
 // This process sends a keep-alive every kRenewCommand. If none arrives for this long, for example
 // because the process was killed, the cluster cancels the command.
@@ -125,8 +125,8 @@ struct Remote {
   std::optional<Duration> wait;  // maximum time to wait for a worker
 };
 
-// A thread that handles signals and periodically extends the command's deadline in the cluster. The
-// first signal cancels the command; a second signal exits this process immediately.
+// A thread that handles signals and sends keep-alives, without which the cluster would cancel the
+// command. The first signal cancels the command; a second signal exits this process immediately.
 class Watcher {
  public:
   Watcher(const client::Options& options, const tasks::NewRun& run) : run_(run) {

@@ -84,9 +84,9 @@ namespace {
 
 constexpr std::string_view kContents = "contents ";
 constexpr std::string_view kEnded = "ended ";
-// The socket timeout when asking a worker to end its pytest sessions. It is short so that a dead
-// worker is detected quickly. Tearing down fixtures can take much longer, so the client lets this
-// timeout expire kWaitsForSessions times before it stops waiting for the response.
+// At the end of a run, the client asks each worker to end its pytest sessions, with this socket
+// timeout. It is short so that a dead worker is detected quickly. Tearing down fixtures can take
+// much longer, so the client waits up to kWaitsForSessions timeouts for the response.
 constexpr Duration kForSessions = Duration::seconds(5);
 constexpr int kWaitsForSessions = 8;
 constexpr Duration kForFiles = Duration::seconds(30);
@@ -126,7 +126,7 @@ SessionEnds FileSender::end_sessions() {
     const std::lock_guard lock(mutex_);
     addresses = known_;
   }
-  // Send the request to all workers before reading any response, so that they tear down their
+  // Send "end" to all workers before reading any response, so that they tear down their pytest
   // sessions in parallel.
   std::vector<KeyedStream> workers;
   for (const std::string& address : addresses) {

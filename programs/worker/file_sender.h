@@ -41,7 +41,8 @@ class Collector {
 };
 
 struct SessionEnds {
-  // The session log of each pytest process, to be passed to PytestController::add_log().
+  // The log that each pytest process sends when it exits. The client passes it to
+  // PytestController::add_log(), to verify the teardown of that process.
   std::vector<std::string> logs;
   std::vector<std::string> errors;  // one for each worker whose session teardown failed
 };
@@ -51,7 +52,8 @@ struct SessionEnds {
 class FileSender {
  public:
   // `list` builds the file list. It is called when the first worker needs the files, and again
-  // after a failed transfer. `key` is the secret key of the run.
+  // after a failed transfer. `key` is the secret key of the test run, with which the TLS
+  // connections to the workers are authenticated.
   FileSender(std::string key, std::function<Result<Bundle>()> list)
       : key_(std::move(key)), list_(std::move(list)) {}
   // Aborts all transfers in progress, so an unresponsive worker does not block the destructor.
@@ -59,11 +61,12 @@ class FileSender {
   FileSender(const FileSender&) = delete;
   FileSender& operator=(const FileSender&) = delete;
 
-  // Starts a thread that offers the files to the worker at `address`, unless such a thread exists
-  // already. `attempt` is the ID of any task execution on that worker. It is needed only because it
-  // contains the ID of the test run.
+  // Starts a thread that uploads the project's files to the worker at `address` whenever that
+  // worker lacks them. Does nothing if the thread exists already. `attempt` is the ID of any task
+  // execution on that worker. It is needed only because it contains the ID of the test run.
   void serve(const std::string& address, const std::string& attempt);
-  // Asks all workers to end the pytest processes of this run, and returns their logs and errors.
+  // Asks all workers to end the pytest processes that they keep for this run, which tears down the
+  // pytest sessions. Returns the sessions' logs and teardown errors.
   [[nodiscard]] SessionEnds end_sessions();
   // Downloads files from every worker that received the project.
   void collect(Collector& collector);

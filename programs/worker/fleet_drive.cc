@@ -67,7 +67,8 @@ class RunFollower {
   // output, so this class must fetch the output even if the task passes.
   // REQUIRES: the task has not been submitted yet.
   void expect_many_results(runner::TaskPosition task);
-  // Adds the state of the workers to the updates. A background thread calls this periodically.
+  // Fetches the state of the workers from the cluster, for the next drain_updates(). A background
+  // thread calls this periodically.
   void poll_workers(tasks::Calls& calls);
   [[nodiscard]] FleetUpdates drain_updates();
 
@@ -280,7 +281,8 @@ void RunFollower::follow_workers() {
     lock.unlock();
     poll_workers(calls);
     const Instant now = Machine::now();
-    // Keep-alive: moves the deadline of the run to kAbsenceMax from now.
+    // The cluster cancels the run at its deadline, in case this client was killed. Move that
+    // deadline to kAbsenceMax from now.
     if (now - renewed_at > kRenewal && calls.limit(run_, now - began + kAbsenceMax).ok()) {
       renewed_at = now;
     }
@@ -318,7 +320,7 @@ client::Options with_retry_warning(client::Options options) {
   options.on_retry = [has_said = false](const Status& last, Duration since) mutable {
     if (since > kWarnAfter && !std::exchange(has_said, true)) {
       std::cerr << "quorate: waiting for up to " << kClusterTimeout.millis() / 1'000
-                << " s: " << last.message() << "\n";
+                << " s for the cluster: " << last.message() << "\n";
     }
   };
   return options;

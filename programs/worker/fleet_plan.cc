@@ -54,7 +54,8 @@ class Planner {
 
   FleetPlan plan() {
     FleetPlan plan;
-    // The 1-based position of each group's task in the plan. Zero if the group has no task (yet).
+    // Each group of tests that share fixtures becomes one task. This is the 1-based position of
+    // that task in the plan, or zero if the group has no task (yet).
     std::vector<runner::TaskPosition> positions(groups_.size());
     for (const size_t group : in_order()) {
       const Test& first = found_.tests[groups_[group].front()];
@@ -80,7 +81,7 @@ class Planner {
   }
 
  private:
-  // Returns the groups that `group` depends on.
+  // Returns the other groups of tests that must run before the tests in `group`.
   [[nodiscard]] std::set<size_t> others_before(size_t group) const {
     std::set<size_t> others;
     for (const TestId id : groups_[group]) {

@@ -77,8 +77,9 @@ bool cover(const Place& place, const std::string& scratch) {
     parent = parent.parent_path();
   }
   fs::create_directories(scratch, error);
-  // The loop that follows bind-mounts everything in `parent` into the tmpfs at `scratch`. `scratch`
-  // may itself be inside `parent`, so MS_UNBINDABLE keeps the tmpfs from being mounted into itself.
+  // Build a writable replacement for `parent`: a tmpfs at `scratch`, into which all entries of
+  // `parent` are bind-mounted. `scratch` may itself be inside `parent`, so MS_UNBINDABLE keeps the
+  // tmpfs from being mounted into itself.
   if (mount("quorate", scratch.c_str(), "tmpfs", 0, "mode=755") != 0 ||
       mount(nullptr, scratch.c_str(), nullptr, MS_UNBINDABLE, nullptr) != 0) {
     return false;
@@ -94,7 +95,7 @@ bool cover(const Place& place, const std::string& scratch) {
       mount(scratch.c_str(), parent.c_str(), nullptr, MS_MOVE, nullptr) != 0) {
     return false;
   }
-  // A mount over "/" takes effect only after a chroot.
+  // If the tmpfs was mounted over "/", this process still sees the old root until it calls chroot.
   return parent != "/" || chroot(".") == 0;
 }
 
@@ -105,8 +106,9 @@ Status not_shown(int error) {
 
 }  // namespace
 
-// A child process creates the namespaces and the mounts. The child must stay alive until this
-// process has opened the namespaces through /proc, so it blocks on the `lifeline` pipe.
+// Creates the namespaces in which tasks see the run's files at the client's paths. A child process
+// creates the namespaces and the mounts. The child must stay alive until this process has opened
+// the namespaces through /proc, so it blocks on the `lifeline` pipe.
 Result<std::vector<runner::Descriptor>> make_view(const std::vector<Place>& places,
                                                   const std::string& scratch) {
   Result<runner::Pipe> result = runner::make_pipe();
@@ -186,8 +188,8 @@ constexpr Duration kUnusedTimeMax = Duration::seconds(600);
 constexpr int kChangesMax = 20;
 constexpr int kContentMode = 0600;
 constexpr size_t kReadPieceBytes = 1024 * 1024;
-// The maximum number of digests in verified_. At this limit the set is cleared, so cached files are
-// verified again on their next use.
+// verified_ remembers which cached files have been checked against their digests. At this size the
+// set is cleared, so the files are checked again on their next use.
 constexpr size_t kVerifiedMax = 100'000;
 
 // Returns false and sets errno if the bytes were not written.

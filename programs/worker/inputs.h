@@ -79,7 +79,8 @@ class Inputs {
   // Returns true if a task is waiting for the run's files. The call also resets the run's idle
   // timer, so the files are not removed while the client keeps polling.
   [[nodiscard]] bool is_wanted(const std::string& run);
-  // Accepts the file list and returns the digests of the contents that must be uploaded.
+  // The first step of an upload: accepts the client's list of files, and returns the digests of the
+  // contents that this worker still needs.
   [[nodiscard]] Result<std::vector<std::string>> take_list(const std::string& run,
                                                            std::string_view text);
   [[nodiscard]] Status take_contents(const std::string& run, std::string_view pieces);

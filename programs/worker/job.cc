@@ -92,8 +92,9 @@ void Job::handle(const runner::Event& event) {
   }
   const bool is_error =
       event.type == runner::Event::Type::kResult && is_failure(event.report.outcome);
-  // If the client could import a test file but this worker cannot, the problem is this machine (it
-  // may lack a package) and not the test. Record the error in defect_ instead of failing the test.
+  // The client has imported some test files to list their tests. If this worker cannot import one,
+  // the problem is this machine (it may lack a package) and not the test. Record the error in
+  // defect_ instead of failing the test.
   const bool is_of_listed_file = std::any_of(tasks_.begin(), tasks_.end(), [&](const Task& task) {
     return task.payload.is_listed && task.payload.file == event.name;
   });
@@ -162,8 +163,8 @@ runner::Command Job::complete(runner::Command command) const {
   std::vector<std::string> lines = shared_.environment;
   lines.insert(lines.end(), environment_.begin(), environment_.end());
   lines.insert(lines.end(), command.environment.begin(), command.environment.end());
-  // Hide the worker's own environment variables from pytest. A variable that only this worker has
-  // could make pytest skip tests that fail on the client.
+  // pytest must see only the variables that were set for the run, so unset the worker's own. A
+  // variable that only this worker has could make pytest skip tests that fail on the client.
   const bool is_pytest = !shared_.pytest.empty() || command.adapter == "pytest";
   for (const std::string& own : tasks::environment_to_send(is_pytest ? "all" : "none")) {
     const std::string name = own.substr(0, own.find('=') + 1);
@@ -312,7 +313,7 @@ std::optional<TaskResult> Job::result_of(const Task& task, Instant now) const {
   if (!is_over()) {
     return std::nullopt;
   }
-  // If pytest could not start or could not import the file, the file's record has the reason.
+  // The test has no result. If pytest could not start or import the file, report that error.
   Report report = runner::failure("pytest did not find this test on the worker");
   for (const Record& other : run_->ledger().records()) {
     if (other.name == task.payload.file && other.has_failed()) {

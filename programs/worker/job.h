@@ -102,7 +102,7 @@ class Job {
   bool is_running_ = false;
   std::optional<runner::Report> report_;  // final once the process has exited
 
-  // The next two fields are used unless the job is a single command. `programs_` lists the job's
+  // A job that is a single command does not use the next two fields. `programs_` lists the job's
   // GoogleTest programs.
   std::unique_ptr<runner::Run> run_;
   std::vector<runner::Command> programs_;

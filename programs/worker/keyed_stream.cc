@@ -78,7 +78,8 @@ struct Connected {
   std::shared_ptr<void> hangup;
 };
 
-// `address` is host:port, with an IPv6 address in brackets.
+// `address` is host:port, with an IPv6 address in brackets. `announce` receives each socket before
+// connect() blocks, so that another thread can abort the attempt.
 Result<Connected> connect_to(const std::string& address, Duration timeout,
                              const std::function<std::shared_ptr<void>(int)>& announce) {
   const size_t colon = std::min(address.rfind(':'), address.size());
@@ -173,7 +174,7 @@ Result<KeyedStream> KeyedServer::accept(runner::Descriptor socket) const {
   SSL_set_app_data(stream.tls_.get(), &own);
   if (SSL_accept(stream.tls_.get()) != 1) {
     return Status(Code::kUnauthenticated,
-                  "TLS handshake failed: the client has no valid secret key for a run");
+                  "TLS handshake failed: the client does not have the secret key of a known run");
   }
   stream.run_ = std::move(own.run);
   return stream;
@@ -230,8 +231,9 @@ Status KeyedStream::read(char* bytes, size_t size) const {
 }
 
 bool KeyedStream::has_gone() const {
-  // No message is expected, so readable data can only be TLS's close_notify alert. Both data and
-  // end of file therefore mean that the peer has closed the connection.
+  // The caller guarantees that the peer has no more messages to send, so readable data can only be
+  // TLS's close_notify alert. Both data and end of file therefore mean that the peer has closed the
+  // connection.
   char byte = 0;
   return recv(socket_.get(), &byte, 1, MSG_PEEK | MSG_DONTWAIT) >= 0;
 }

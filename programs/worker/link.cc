@@ -19,7 +19,8 @@ namespace quorate::worker {
 
 namespace {
 
-// When the journal exceeds this size, it is rewritten with only the unacknowledged attempts.
+// The journal is a file of started tasks and their results, which survives a crash of the worker.
+// At this size, it is rewritten with only the attempts that the cluster has not acknowledged.
 constexpr uint64_t kSizeMax = 4 * 1024 * 1024;
 constexpr int kJournalMode = 0600;
 constexpr uint32_t kJournalFormat = 1;
@@ -373,8 +374,8 @@ void Link::take_all() {
   });
   uint64_t number = 0;
   uint64_t instance = 0;
-  // The position from which calls.next() long-polls for new tasks. While `last` is unset, the loop
-  // calls lease_tasks() instead, which also tells the cluster which attempts this worker holds.
+  // The number of the last task lease received; calls.next() long-polls for later ones. If unset,
+  // the loop resynchronizes with lease_tasks(), which tells the cluster what this worker holds.
   std::optional<uint64_t> last;
   while (true) {
     {
@@ -400,8 +401,8 @@ void Link::take_all() {
       continue;
     }
     (void)handle_trouble(calls, instance, Status());
-    // After a long poll that returned no tasks, clear `last`. The next iteration then calls
-    // lease_tasks(), which tells the cluster again which attempts this worker holds.
+    // After a long poll that returned no tasks, clear `last` to resynchronize: the next iteration
+    // then tells the cluster again which attempts this worker holds.
     last = last && taken->leases.empty() ? std::nullopt : std::optional(taken->last);
     accept(std::move(*taken));
   }

@@ -43,8 +43,8 @@ class Journal {
   // Opens the file and replays the entries of an earlier process.
   [[nodiscard]] static Result<Journal> open(const std::string& path);
 
-  // Returns the unacknowledged results. An attempt that was started but has no result is reported
-  // as lost.
+  // Returns the results that the cluster has not acknowledged, for resending after a restart. An
+  // attempt that was started but has no result is reported as lost.
   [[nodiscard]] std::vector<tasks::TaskResult> unreported() const;
 
   void begin(const std::vector<std::string>& attempts);
@@ -84,8 +84,8 @@ class Link {
   // Records in the journal that these attempts have started.
   void begin(const std::vector<std::string>& attempts);
   void report(std::vector<tasks::TaskResult> results);
-  // Confirms that the processes of cancelled attempts have exited. The cluster does not release
-  // their locks before that.
+  // Confirms that the processes of cancelled attempts have exited. A task can hold locks that
+  // exclude other tasks, and the cluster releases them only after this confirmation.
   void confirm_stop(const std::vector<std::string>& attempts);
   // Hands attempts back to the cluster because this machine cannot run them. The cluster then stops
   // sending this worker tasks from the same runs.

@@ -16,7 +16,7 @@ namespace quorate::tasks {
 // header: one byte that identifies the stream, and the size as 4 little-endian bytes.
 class Frames {
  public:
-  // `bytes` does not have to end at a frame boundary.
+  // Parses the next chunk of output. The chunk may end in the middle of a frame.
   void add(std::string_view bytes, const runner::OnOutput& on_output);
 
  private:
@@ -27,8 +27,9 @@ class Frames {
 
 class LiveOutput {
  public:
-  // `key` is the run's secret key (Shared::key). `has_frames` says that the output is split into
-  // stdout and stderr frames, and must equal Payload::separates_errors of the task.
+  // `key` is the run's secret (Shared::key), which authenticates the connection to the worker.
+  // `has_frames` says that the output is split into stdout and stderr frames, and must equal
+  // Payload::separates_errors of the task.
   LiveOutput(std::string key, bool has_frames, runner::OnOutput on_output)
       : key_(std::move(key)),
         has_frames_(has_frames),

@@ -137,7 +137,7 @@ Status apply(std::string_view flag, const std::string& value, TestOptions& optio
   }
   if (flag == "--slots") {
     options.has_slots = value != "auto";
-    // Accept "auto", as in pytest-xdist's "-n auto". It keeps the default of one slot per CPU.
+    // Accept "auto", as in pytest-xdist's "-n auto". It keeps the default of one test per CPU.
     return value == "auto" ? Status() : read_count(flag, value, kSlotsMax, options.slots);
   }
   if (flag == "--retries") {
@@ -220,8 +220,8 @@ Result<TestOptions> parse_test_options(const std::string& tool,
       return Status(Code::kInvalidArgument, name + " takes no value");
     }
     RETURN_IF_ERROR(apply(flag->name, value.value_or(""), options));
-    // With 0 or 1 slots, pytest runs as a single, ordinary process. The exception is the spelling
-    // "-n 1", which starts one worker process, as it does with pytest-xdist.
+    // --slots is the number of concurrent tests. With 0 or 1, pytest runs as one ordinary process.
+    // The exception is "-n 1", which starts one worker process, as it does with pytest-xdist.
     if (flag->name == "--slots") {
       options.is_plain = value == "0" || (value == "1" && name != "-n");
     }

@@ -24,9 +24,8 @@ namespace quorate::worker {
 namespace {
 
 constexpr auto kExitTimeout = std::chrono::seconds(30);
-// The maximum number of test runs for which this worker stores a session (see Sessions). At the
-// limit, the oldest session is evicted. The limit is needed because a client that is killed never
-// ends its session.
+// For each test run, the worker keeps a session with pytest's logs until the client fetches them. A
+// killed client never does, so the oldest session is evicted at this limit.
 constexpr size_t kSessionsMax = 1'000;
 // The logs of one test run (session) must fit into a single message to the client (KeyedStream).
 constexpr size_t kSessionLogBytesMax = 60 * 1024 * 1024;

@@ -40,9 +40,9 @@ class Sessions {
   void add_error(const std::string& run, const std::string& text);
   // Stores `text` under `name` until the run's client fetches it. An oversized text is dropped.
   void keep(const std::string& run, const std::string& name, std::string text);
-  // Stores the log that a pytest process sent at the end of its session. The log is dropped if the
-  // run's logs would exceed their size limit. Without the log, the client cannot verify the
-  // teardown of that process, and reruns the tests that the process ran.
+  // Stores the session log that a pytest process sends when it exits (see PytestController). The
+  // client needs the log to verify the teardown of that process. If the run's logs would exceed
+  // their size limit, the log is dropped, and the client reruns the tests of that process.
   void add_log(const std::string& run, const std::string& log);
   [[nodiscard]] bool must_end(const std::string& run) const;
   // `living` lists the runs that still have pytest processes. Marks the sessions of all other runs
@@ -57,7 +57,7 @@ class Sessions {
   // Removes and returns the text that keep() stored under `name`. Returns "" if there is none.
   [[nodiscard]] std::string extract_text(const std::string& run, const std::string& name);
   // Asks the run's pytest processes to exit and waits for them. The first line of the result has
-  // the strings passed to add_log(), each followed by a space. The other lines are error messages.
+  // their session logs (see add_log()), each followed by a space. The other lines are errors.
   [[nodiscard]] std::string end(const std::string& run);
 
  private:

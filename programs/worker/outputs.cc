@@ -93,8 +93,9 @@ void Outputs::close(const std::string& batch) {
   }
 }
 
-// Returns the secret key of a run, or "" if the run has no output file here. The key is stored in
-// the names of the output files (RUN-TOKEN.KEY), so that it survives a restart of the worker.
+// Returns the secret key that a client needs to read a run's output, or "" if the run has no output
+// file here. The key is stored in the names of the output files (RUN-TOKEN.KEY), so that it
+// survives a restart of the worker.
 std::string Outputs::key_of(const std::string& run) const {
   const std::string begin = run + "-";
   {

@@ -25,9 +25,10 @@ class Outputs {
  public:
   Outputs(std::string folder, uint64_t bytes_max);
 
-  // Starts recording the output of a job. `batch` is the job's ID, such as "3-4711", and `key` the
-  // secret key of its run. With `has_frames`, each write is prefixed with frame_head(), so that the
-  // reader can separate stdout from stderr.
+  // Starts recording the output of a batch of tasks that run in one process. `batch` is its ID,
+  // such as "3-4711". `key` is the secret that a client needs to read the output. With
+  // `has_frames`, each write is prefixed with frame_head(), so that the reader can separate stdout
+  // from stderr.
   void open(const std::string& batch, const std::string& key, bool has_frames);
   void write(const std::string& batch, runner::Stream stream, std::string_view bytes);
   void close(const std::string& batch);

@@ -368,7 +368,8 @@ Command read_command(const json::object& object) {
   return command;
 }
 
-// Reads a list of dependencies. Each is the index of another test in Payload::group.
+// A task may run several tests (Payload::group). Reads the dependencies of one such test, which are
+// indexes into that list.
 std::vector<uint32_t> read_items(const json::object& object, std::string_view name) {
   std::vector<uint32_t> items;
   for (const json::value& each : array_of(object, name)) {
@@ -646,7 +647,8 @@ runner::Record summary_of(std::span<const runner::Record> records) {
 
 // Encodes test records, shrinking them in steps until they fit into a task result. Step 1 truncates
 // messages and outputs. Step 2 keeps these texts only for the first failed tests. Step 3 moves the
-// failed tests to the front, and replaces a growing tail of the list with one summary record.
+// failed tests to the front, and replaces a growing tail of the list with one summary record. If
+// the records had to be shrunk, the optional `whole` receives their full text.
 std::string pack_records(std::vector<runner::Record> records, std::string* whole) {
   std::string lines = lines_of(records, SIZE_MAX);
   std::optional<std::string> packed = pack_whole(lines);

@@ -55,8 +55,8 @@ struct Setup {
   // Dependency lock files, such as package-lock.json. As long as they are unchanged, the worker can
   // restore the command's output files from its cache instead of running the command again.
   std::vector<std::string> locks;
-  // The names of the files or directories to cache, such as "node_modules". They match at any depth
-  // below `folder`.
+  // The outputs of the setup command that the worker caches, such as "node_modules". These file or
+  // directory names match at any depth below `folder`.
   std::vector<std::string> keeps;
 };
 

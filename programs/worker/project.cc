@@ -209,9 +209,9 @@ Status add_test_files(const fs::path& top, const ProjectParts& parts,
   return {};
 }
 
-// Fails if a symbolic link points to a file that is not sent. The link would be broken on the
-// worker, and any tests behind it would be skipped silently. Links to installed packages, programs
-// and build outputs are allowed.
+// Fails if a symbolic link points to a file that is not uploaded to the workers. The link would be
+// broken there, and any tests behind it would be skipped silently. Links to installed packages,
+// programs and build outputs are allowed.
 Status check_links(const std::set<std::string>& paths, const std::string& top,
                    const ProjectParts& parts) {
   for (const std::string& path : paths) {
@@ -416,7 +416,8 @@ Result<boost::json::object> read_project_file(const fs::path& folder) {
   return fields;
 }
 
-// Returns nullopt if the directory has neither a configured setup nor a known package manager.
+// Returns the command that prepares the project on a worker, such as `npm ci`. Returns nullopt if
+// the directory has neither a configured setup nor a known package manager.
 Result<std::optional<tasks::Setup>> find_setup(const fs::path& folder, const std::string& tool) {
   if (has_file(folder, kProjectFile)) {
     const Result<boost::json::object> fields = read_project_file(folder);
@@ -467,7 +468,8 @@ Result<std::vector<std::string>> recognise_script() {
       scripts.contains("posttest") ||
       script.find_first_of("&|;<>$`'\"\\*(#") != std::string::npos) {
     return Status(Code::kInvalidArgument,
-                  "'npm test' does more than call jest or vitest here; specify the tool");
+                  "'npm test' does more than call jest or vitest here; specify the tool, "
+                  "as in 'quorate test jest'");
   }
   if (words[0] == "vitest") {
     std::erase_if(words, [](const auto& word) { return word == "run" || word == "--run"; });

@@ -22,7 +22,7 @@ class Marker {
   Marker(const Marker&) = delete;
   Marker& operator=(const Marker&) = delete;
   // Returns the path of the marker file, or "" if the directory is not writable. Without a marker,
-  // workers assume that they can already see the project's files.
+  // workers assume that they share the client's filesystem, and request no upload.
   [[nodiscard]] const std::string& path() const { return path_; }
 
  private:
@@ -60,8 +60,8 @@ struct ProjectParts {
 // kInvalidArgument if the tests may need a file that would not be sent.
 [[nodiscard]] Result<Bundle> list_project(const ProjectParts& parts);
 
-// Returns the bundle entry for one file. If the file no longer exists, the entry's fields `link`
-// and `digest` are both empty.
+// Describes one file for the list that is sent to workers (Bundle). If the file no longer exists,
+// the fields `link` and `digest` are both empty.
 [[nodiscard]] BundleFile describe(const std::string& path);
 
 }  // namespace quorate::tasks

@@ -48,8 +48,9 @@ runner::MachineOptions PytestController::machine_options() {
 }
 
 void PytestController::handle_event(const runner::Event& event) {
-  // A kFiles event normally lists test files, but the controller process uses it to send two
-  // strings: the configuration for the pytest workers, and the project's root directory.
+  // The controller is an extra pytest process that runs no tests (quorate_controller.py). It reuses
+  // the kFiles event to send two strings instead of file names: the configuration for the pytest
+  // workers, and the project's root directory.
   if (event.type == runner::Event::Type::kFiles && event.names.size() == 2) {
     variable_ = "QUORATE_PYTEST_START=" + event.names[0];
     root_ = event.names[1];
@@ -202,7 +203,7 @@ void PytestLister::take_tests(const Event& event) {
   is_listing_ = false;
   if (event.names.empty() && !problems_.empty()) {
     // pytest found no tests, because importing the file failed or the whole module is skipped.
-    // Submit the file anyway, so that the cluster records a result for it that can be audited.
+    // Submit the file anyway, so that the failure or skip appears in the run's results.
     tasks_.push_back(plan_pytest_file(file, options_, false));
     problems_.clear();
   }

@@ -37,7 +37,8 @@ class PytestController {
   // Waits until pytest is configured. Returns an exit code if no tests will run, because the
   // command line is invalid or only asks for a listing.
   [[nodiscard]] std::optional<TestExit> open();
-  // Adds the log that a worker process sends at the end of its session.
+  // Each pytest worker sends a log at the end of its session, with its test reports, warnings and
+  // coverage data. This stores one such log for the final report.
   void add_log(std::string_view log) { logs_.append(log).append("\n"); }
   // Returns the tests that did not fail, but whose pytest process ended without sending its session
   // log. Their fixture teardown may have failed unnoticed, so they must run again. This function
@@ -48,7 +49,8 @@ class PytestController {
   // checks. Returns an exit code if that was cut short, for example by a signal or the deadline.
   [[nodiscard]] std::optional<TestExit> close(const runner::Ledger& ledger);
 
-  // Valid after open(): "NAME=value" to add to the environment of each worker process.
+  // Valid after open(): the environment variable ("NAME=value") that passes the prepared pytest
+  // configuration to each worker process.
   [[nodiscard]] const std::string& variable() const { return variable_; }
   // Valid after open(): the directory of the project's pytest configuration, or "".
   [[nodiscard]] const std::string& root() const { return root_; }
@@ -103,7 +105,7 @@ class PytestLister {
   [[nodiscard]] bool is_over() const {
     return has_ended_ || (has_files_ && next_ == files_.size() && !is_listing_);
   }
-  // Returns the exit event of the process if it ended before all tests were collected.
+  // Says how the pytest process exited, if it did so before it had collected all tests.
   [[nodiscard]] const std::optional<runner::Event>& failure() const { return failure_; }
 
  private:

@@ -23,8 +23,8 @@ using runner::FilePart;
 using runner::Found;
 using runner::History;
 
-// With --divide, a pytest file is split if its tests take longer than the total test time divided
-// by (kSharesPerSlot * slots). Smaller parts balance the load better across the parallel slots.
+// With --divide, slow pytest files are split to balance the parallel test processes (slots). A file
+// is split if it takes longer than 1/kSharesPerSlot of one slot's share of the total test time.
 constexpr int64_t kSharesPerSlot = 4;
 
 // The ctest flags that are passed through, and whether each takes a value.
@@ -147,8 +147,8 @@ std::string file_of(std::string_view test) { return std::string(test.substr(0, t
 
 using Tests = std::vector<std::pair<std::string, const History*>>;
 
-// Splits the known tests of a file into parts whose expected duration is at most `max`. The last
-// part is defined as all tests that are in no other part, so that it includes new tests.
+// Splits a file's tests, as known from earlier runs, into parts whose expected duration is at most
+// `max`. The last part is defined as all tests that are in no other part, so it includes new tests.
 std::vector<FilePart> divide(const std::string& file, const Tests& tests, Duration max) {
   std::vector<FilePart> parts = {{file, {}, false, {}, 0, {}}};
   std::set<std::string> groups;
@@ -226,9 +226,9 @@ Result<Found> find_tests(const TestOptions& options, const std::string& folder, 
 }
 
 bool has_chosen_groups(const TestOptions& options) {
-  // A failure of the command as a whole is recorded under the command's name, such as "go test
-  // ...". That name does not say which packages or files failed. So if the name is among the
-  // selected tests, all packages or files must run.
+  // When failures are rerun, `options.only` lists their names. A failure of the whole command is
+  // recorded under a name such as "go test ...", which does not say which packages or files failed.
+  // If the list has such a name, all packages or files must run again.
   const auto is_command = [&options](const std::string& name) {
     return (name + " ").starts_with(options.tool + " ");
   };

@@ -23,13 +23,13 @@ namespace quorate::cli {
 // with an adapter, such as go or jest.
 [[nodiscard]] bool has_chosen_groups(const TestOptions& options);
 
-// Returns the name under which the store records the history of these tests.
+// Returns the name under which the durations and results of these tests are kept between runs.
 [[nodiscard]] std::string suite_of(const TestOptions& options);
 
 // Returns the CMake build tree for ctest, and "" for other tools.
 [[nodiscard]] std::string build_tree_of(const TestOptions& options);
 
-// Removes the tests that were not selected, and sets expected durations from the history.
+// Removes the tests that `options` does not select, and sets expected durations from earlier runs.
 void prepare(runner::Found& found, const TestOptions& options, const runner::Store& store);
 
 // Returns the command that starts a pytest worker. Writes the plugins into `folder`.

@@ -54,7 +54,8 @@ void Terminal::draw(std::string_view text, const std::string& area) {
   }
   std::string frame;
   if (lines_ > 0) {
-    // Move the cursor to the start of the old area and erase to the end of the screen.
+    // Erase the status lines drawn last time: move to their start, and clear the rest of the
+    // screen.
     frame += "\r" + (lines_ > 1 ? "\x1b[" + std::to_string(lines_ - 1) + "A" : "") + "\x1b[J";
   }
   frame.append(text).append(area);

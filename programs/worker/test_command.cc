@@ -333,8 +333,8 @@ int finish(const runner::Progress& run, const Driven& driven, const TestOptions&
   facts.began = driven.began;
   facts.duration = driven.duration;
   std::vector<runner::Record> records = run.ledger().records();
-  // The history only helps later runs. So if it cannot be saved, print the error but do not change
-  // the exit code.
+  // The history of test durations and outcomes only helps later runs. So if it cannot be saved,
+  // print the error but do not change the exit code.
   const Status learned = store.learn(suite_of(options), records);
   const bool has_passed_before = recall(options, records);
   const bool seems_passed = std::ranges::all_of(
@@ -493,7 +493,8 @@ int run_tool(const TestOptions& options, Store& store) {
     std::cerr << "quorate: all tests run in a single pytest process, because " << plain->reason
               << "\n";
   }
-  // Drop the test selection: a session-level pytest failure may show only when all tests run.
+  // Fall back to a single pytest process. Run all tests even if only some were selected, because a
+  // session-level failure may show only then.
   TestOptions all = options;
   all.only.reset();
   all.earlier.clear();
@@ -502,7 +503,7 @@ int run_tool(const TestOptions& options, Store& store) {
 
 // ---- reruns -------------------------------------------------------------------------------------
 
-// Selects the tests of an earlier run for which `is_wanted` is true.
+// Prepares a rerun: restricts `options` to the tests of run `id` for which `is_wanted` is true.
 Status choose(const Store& store, const std::string& id,
               bool (*is_wanted)(const runner::PastResult&), TestOptions& options) {
   const Result<runner::PastRun> past = store.run(id);
@@ -513,8 +514,8 @@ Status choose(const Store& store, const std::string& id,
       options.only->push_back(result.test);
     }
   }
-  // Some pytest results belong to the session rather than to a test or file, such as a failed
-  // session fixture. They cannot be selected by name, so all tests run again.
+  // A rerun selects tests by name. But some pytest results, such as a failed session fixture,
+  // belong to no test or file. If such a result is wanted, all tests run again.
   const auto is_of_session = [](const std::string& name) {
     const bool is_in_file = name.find("::") != std::string::npos || name.ends_with(".py");
     return !is_in_file || name.starts_with("fixtures ") || name.ends_with(" (repeated)");
@@ -542,7 +543,7 @@ int run_chosen(TestOptions options, Store& store) {
   if (options.only && options.only->empty()) {
     (options.json == "-" ? std::cerr : std::cout)
         << (options.last_failed ? "No test failed in that run.\n"
-                                : "Every test of that run has a result.\n");
+                                : "Nothing to rerun: every test of that run has a result.\n");
     std::vector<runner::Record> records;
     const TestExit exit = recall(options, records) ? TestExit::kPassed : TestExit::kFailed;
     return options.last_failed ? static_cast<int>(exit)

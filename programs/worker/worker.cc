@@ -39,7 +39,7 @@ namespace quorate::worker {
 // environment variable with a unique value.
 class Guard {
  public:
-  // `mark` is a "NAME=value" unique to this worker.
+  // `mark` is the environment variable ("NAME=value") that identifies this worker's processes.
   // REQUIRES: the process is still single-threaded, because this function forks.
   [[nodiscard]] static Result<Guard> start(const std::string& mark);
 
@@ -67,8 +67,8 @@ Result<Guard> Guard::start(const std::string& mark) {
   for (const int number : {SIGINT, SIGTERM, SIGHUP, SIGPIPE}) {
     std::signal(number, SIG_IGN);
   }
-  // Close all inherited descriptors. Otherwise the guard would keep the worker's output pipes open
-  // and its file locks held.
+  // This guard process was forked from the worker. Close all inherited descriptors, or the guard
+  // would keep the worker's output pipes open and its file locks held.
   const auto kept = static_cast<unsigned>(lifeline->read.get());
   close_range(0, kept - 1, 0);
   close_range(kept + 1, ~0U, 0);
@@ -86,8 +86,8 @@ constexpr Duration kSetupTimeout = Duration::seconds(3'600);
 // Runs a project's setup command, or restores its result from a cache. This is a separate process
 // because copying an environment takes seconds, and the worker's loop must not block.
 //
-// A setup may compile the project's own sources, so the lock files alone do not determine its
-// result. A cache entry therefore contains:
+// A setup may compile the project's own sources, so dependency lock files such as package-lock.json
+// do not determine its result. A cache entry therefore contains:
 //   files  everything that the command created or changed
 //   used   the paths that it read, listed or wrote
 //   seen   the state of those paths before it ran
@@ -234,8 +234,8 @@ struct ActiveSetup {
   std::optional<runner::Report> report = {};  // set when the command has ended
 };
 
-// Records which job a process belongs to. `batch` identifies the job. `number` is the ID that the
-// job uses for the process, which differs from the worker-wide ID that the Machine uses.
+// Records which job a process belongs to. `batch` identifies the job. Each job numbers its own
+// processes, so `number` differs from the process's worker-wide ID.
 struct ProcessOfJob {
   std::string batch;
   uint32_t number = 0;
@@ -359,8 +359,8 @@ class Worker {
     if (!shared.ok()) {
       refuse(leases, shared.status().message());
     } else if (shared->marker.empty() || fs::exists(shared->marker, error)) {
-      // Start without an upload, because the worker shares the client's filesystem. Seeing the
-      // client's marker file proves that. If the client created no marker, we assume it.
+      // The client creates a marker file. If this worker sees it, both share a filesystem, and no
+      // upload is needed. The same is assumed if the client created no marker.
       start_job(*shared, std::move(leases), {});
     } else {
       waiting_.push_back({*shared, std::move(leases)});
@@ -515,8 +515,8 @@ class Worker {
   }
 
   // Wraps the command so that it runs in the mount namespace that contains the client's files.
-  // Clears `command.folder` and `command.required_files`, because the Machine would look for those
-  // paths outside the namespace, where they do not exist.
+  // Clears `command.folder` and `command.required_files`, because the process launcher (Machine)
+  // would look for those paths outside the namespace, where they do not exist.
   static void enter_view(const std::vector<std::string>& enter, runner::Command& command) {
     std::vector<std::string> words = enter;
     words.push_back(std::exchange(command.folder, ""));

@@ -44,7 +44,8 @@ class Caller {
     std::string prefix;
     uint8_t rights = 0;
     // The request categories, such as kDangerous, that the caller may not use in this service and
-    // scope. A denial applies to all prefixes, and no other grant overrides it.
+    // scope (such as a keyspace). A denial applies to all prefixes, and no other grant overrides
+    // it.
     uint8_t denied = 0;
     bool operator==(const Grant&) const = default;
   };

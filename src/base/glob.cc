@@ -76,8 +76,8 @@ std::optional<Glob> Glob::compile(std::string_view pattern) {
   return Glob(pattern);
 }
 
-// The automaton needs one state per pattern element, and each element takes at least one byte of
-// the pattern. So the pattern's length gives an upper bound on the number of states.
+// Compiles the pattern into a nondeterministic automaton with one state (one bit) per element, such
+// as "a", "?" or "[a-z]". The pattern's length is an upper bound on the number of elements.
 Glob::Glob(std::string_view pattern)
     : words_(pattern.size() / 64 + 1), stars_(words_), accepts_(256 * words_) {
   for (size_t at = 0; at < pattern.size();) {

@@ -15,9 +15,10 @@ namespace quorate {
 
 inline constexpr uint32_t kSlots = 16384;
 
-// The hash slots are divided into `shares` contiguous, nearly equal ranges. share_of_slot() returns
-// the range that contains a slot. first_slot_of() returns the first slot of a range, or kSlots
-// after the last range. REQUIRES: slot < kSlots and shares <= kSlots.
+// The hash slots are divided into `shares` contiguous, nearly equal ranges, for example one per
+// Raft group. share_of_slot() returns the range that contains a slot. first_slot_of() returns the
+// first slot of a range, or kSlots after the last range. REQUIRES: slot < kSlots and shares <=
+// kSlots.
 [[nodiscard]] constexpr uint32_t share_of_slot(uint32_t slot, uint32_t shares) {
   return static_cast<uint32_t>(uint64_t{slot} * shares / kSlots);
 }

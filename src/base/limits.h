@@ -126,8 +126,8 @@ inline constexpr int64_t kKeyedAnswerMillis = 10 * 60 * 1'000;
 inline constexpr size_t kExpireItemsMax = 1'000;
 // The longest TTL, 100 years. It keeps timestamp arithmetic far from overflow.
 inline constexpr int64_t kTtlMillisMax = int64_t{100} * 366 * 86'400 * 1'000;
-// The maximum number of keyspaces in a cluster. A keyspace's number is part of the encoding of each
-// of its keys.
+// The maximum number of keyspaces in a cluster. Every stored key contains its keyspace's number, so
+// these numbers should stay short.
 inline constexpr uint32_t kKeyspacesMax = 1'000'000;
 // Values of this size or more are compressed, unless the keyspace sets its own threshold. Smaller
 // values do not shrink enough to be worth the work.
@@ -139,8 +139,8 @@ inline constexpr size_t kKvCompressBytesMax = 256 * 1024;
 // kv/keys.cc). A replica applies a command without yielding, and this much work takes about 50 ms,
 // a third of the shortest election timeout.
 inline constexpr uint64_t kKvWorkBytesMax = 64 * 1024 * 1024;
-// The maximum total work of all commands in one log entry. This limit is needed because the group's
-// reads wait until the whole entry is applied.
+// Like kKvWorkBytesMax, but for all commands in one log entry together. This limit is needed
+// because the group's reads wait until the whole entry is applied.
 inline constexpr uint64_t kKvEntryWorkBytesMax = 2 * kKvWorkBytesMax;
 // The maximum size of a set member, a sorted set member, or a hash field name. Each is stored as
 // part of a key in the state machine's table.
@@ -151,12 +151,12 @@ inline constexpr size_t kRedisReplyBytesMax = 15 * 1024 * 1024;
 // The maximum size of a MATCH or PSUBSCRIBE pattern. The time to match a name grows with the length
 // of the pattern.
 inline constexpr size_t kRedisPatternBytesMax = 4 * 1024;
-// The maximum number of steps that a Redis read may take without yielding to the event loop. A step
-// takes about 100 ns, so the limit is about 8 ms. A read that needs more steps is restarted, and
-// then runs like a Lua script, which may yield.
+// The maximum work that a Redis read may do without yielding to the event loop. Work is counted in
+// steps of about 100 ns, so the limit is about 8 ms. A longer read is restarted on the leader, in
+// the mode that Lua scripts use, which can yield.
 inline constexpr uint64_t kRedisReadStepsMax = 80'000;
-// The time limit of a command that the leader executes speculatively, such as a Lua script. While
-// such a command runs, the Raft group serves no other request.
+// The time limit of a command that the leader executes speculatively, that is, before replicating
+// it. Lua scripts run this way. Meanwhile, the Raft group serves no other request.
 inline constexpr int64_t kSpeculationMillisMax = 5'000;
 // The maximum number of secondary indexes in a keyspace. Each write must update all of them.
 inline constexpr size_t kKvIndexesMax = 16;
@@ -251,7 +251,8 @@ inline constexpr size_t kRespOutputBytesMax = 1024 * 1024;
 inline constexpr size_t kRespInFlightMax = 4'096;
 // The maximum number of commands queued by one MULTI. resp/transaction.cc limits their size.
 inline constexpr size_t kRespQueuedMax = 10'000;
-// The maximum number of SCAN cursors that a node remembers for all its clients. Each stores a key.
+// The maximum number of SCAN cursors that a node remembers for all its clients. Clients get only a
+// number, so the node must store the key at which each scan continues.
 inline constexpr size_t kRespCursorsMax = 4'096;
 // The maximum size of a Redis client's connection name and library name. They appear in CLIENT
 // LIST, and stay in memory until the connection is closed.

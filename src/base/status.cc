@@ -19,7 +19,7 @@ constexpr std::array<CodeRow, 18> kCodes = {{
     {Code::kTooLarge, "too_large", Retry::kNo, 413, "TOOLARGE",
      "A key, value, batch or request is over its limit; nothing changed."},
     {Code::kResourceExhausted, "resource_exhausted", Retry::kSafe, 429, "BUSY",
-     "A queue is full; nothing changed."},
+     "The server is temporarily out of capacity; nothing changed."},
     {Code::kNotLeader, "not_leader", Retry::kSafe, 421, "NOTLEADER",
      "This node is not the leader of the group, and forwarding is disabled."},
     {Code::kUnavailable, "unavailable", Retry::kSafe, 503, "CLUSTERDOWN",

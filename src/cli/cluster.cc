@@ -334,7 +334,7 @@ Exit rebalance(Session& session) {
 
 Exit upgrade(Session& session) {
   if (session.arguments().words[0] != "finalize") {
-    return session.usage_error("the only action is 'finalize'");
+    return session.usage_error("unknown action; use 'quorate cluster upgrade finalize'");
   }
   const Result<Answer> answer =
       session.call({.method = "POST", .target = "/cluster/upgrade/finalize", .idempotent = true});

@@ -23,8 +23,8 @@ using File = std::unique_ptr<std::FILE, CloseFile>;
 
 // Reads a whole file. The path "-" is standard input.
 [[nodiscard]] Result<std::string> read_file(const std::string& path);
-// Checks that a file which will be read later is readable. It does not open the file, because the
-// file may be a pipe.
+// Checks that a file which will be read later is readable. It does not open the file, because
+// opening and closing a named pipe could block, or break its writer.
 [[nodiscard]] Status check_readable(const std::string& path);
 
 // Reads a file line by line, with one line in memory.

@@ -38,8 +38,8 @@ Target target_of_key(const Session& session, std::string_view key, std::string_v
 }
 
 Target& pass_read_flags(const Session& session, Target& target) {
-  // Always send a consistency level. Without one, a node with consensus.minority_reads could return
-  // a stale value.
+  // Always send a consistency level. If a request has none and consensus.minority_reads is on, a
+  // node that is cut off from the majority may return a stale value.
   return target
       .add("consistency", session.arguments().value("--consistency").value_or("linearizable"))
       .pass(session.arguments(), "--bound", "bound");

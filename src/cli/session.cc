@@ -244,7 +244,8 @@ std::string_view hint_for(const Status& status) {
   // Most of the texts that are searched for below come from OpenSSL. If OpenSSL changes them, the
   // error is still shown, only without the advice.
   constexpr std::string_view kOtherHost =
-      "\nThe node's certificate does not name this host: create it again with --hosts.";
+      "\nThe node's certificate does not name this host: create it again with "
+      "'quorate certs node NUMBER --hosts HOST'.";
   constexpr std::pair<std::string_view, std::string_view> kHints[] = {
       {"not for HTTP", "\nBy default, a node serves HTTP on port 8001."},
       {"certificate has expired",

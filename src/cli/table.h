@@ -21,8 +21,8 @@ namespace quorate::cli {
 [[nodiscard]] std::string table(const std::vector<std::vector<std::string>>& rows,
                                 size_t left = SIZE_MAX);
 
-// Removes the columns with these titles, in the given order, until a line of table() has at most
-// `width` characters. The first row has the titles.
+// Makes a table fit into `width` characters, by removing as many as needed of the columns whose
+// titles are in `first_to_go`, in that order. The first row has the titles.
 [[nodiscard]] std::vector<std::vector<std::string>> narrowed(
     std::vector<std::vector<std::string>> rows, std::span<const std::string_view> first_to_go,
     size_t width);

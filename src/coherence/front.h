@@ -43,7 +43,8 @@ class Front {
   // backing store.
   virtual void on_unsaved(UniqueFunction<void()> wake) = 0;
   virtual void set_region(uint32_t region, const RegionOptions& options) = 0;
-  // Returns true if this node has a cached response with this id, and may serve it now.
+  // Returns true if this node has a cached response for the key that `line` identifies, and may
+  // serve it now.
   [[nodiscard]] virtual bool holds(LineId line) const = 0;
   [[nodiscard]] virtual NodeStats stats() const = 0;
 };

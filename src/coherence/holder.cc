@@ -9,8 +9,8 @@
 namespace quorate::coherence {
 namespace {
 
-// After the last cache hit, a lease is renewed this many more times and then allowed to expire.
-// With default settings that is ten seconds.
+// A node may serve cached responses only while it has a lease from the leader. After the last cache
+// hit, it renews the lease this many more times (ten seconds by default), and then lets it expire.
 constexpr uint32_t kRenewalsUnused = 200;
 
 // The statistics count each exchange as two messages: a request and its response.
@@ -69,9 +69,9 @@ Holder::Miss Holder::miss(const Asked& asked, ReaderId reader, Instant now) {
       request.later.push_back(reader);
       return {current->second, false};
     }
-    // Two different queries have the same cache key (a hash collision). The new request replaces
-    // the old one in current_, so an invalidation would no longer find the old request. Its
-    // response must therefore not be cached.
+    // Two different queries have the same cache key (a hash collision). Invalidations find the
+    // request in flight through current_, where the new request now replaces the old one. The old
+    // request could miss an invalidation, so its response must not be cached.
     request.is_void = true;
   }
   const RequestId id = next_request_++;
@@ -110,8 +110,8 @@ Holder::Filled Holder::filled(RequestId id, NodeId home, const Fill& fill, std::
     const uint32_t lease = lease_of(home);
     const bool is_of_session =
         leases_[lease].session == fill.session || MUTANT(cache_fills_outlive_sessions);
-    // Do not cache a response that may be stale. That is the case if its key was invalidated during
-    // the request, or if the leader responded under another session of this node's cache lease.
+    // Do not cache a response that may be stale: its key was invalidated during the request, or the
+    // lease's session number differs, which means that this node may have missed invalidations.
     if ((!request.is_void || MUTANT(cache_late_fills_are_kept)) &&  // [7]
         is_of_session) {                                            // [8]
       keep(request, scope_of(lease, request.group), fill.left, answer);

@@ -66,11 +66,13 @@ class Holder {
   // expired lease could look valid.
   [[nodiscard]] const Line* find(const Asked& asked, Instant now);
   [[nodiscard]] Miss miss(const Asked& asked, ReaderId reader, Instant now);
-  // Handles the response from the group leader `home`, and caches it if `fill` allows that.
+  // Handles the response from the group leader `home`, and caches it if the response's header,
+  // `fill`, allows that.
   [[nodiscard]] Filled filled(RequestId request, NodeId home, const Fill& fill,
                               std::string_view answer, Instant now);
-  // Reports that the request failed. In the result, `served` lists the readers that get the error,
-  // and `again` lists those that must retry.
+  // Reports the failure of a request to the leader, for which several readers may be waiting. In
+  // the result, `served` lists the readers that get the error, and `again` lists those that must
+  // retry.
   [[nodiscard]] Filled failed(RequestId request);
 
   // Handles a cache lease that the leader `home` has granted. The lease is ignored unless this
@@ -98,17 +100,17 @@ class Holder {
     Instant sent;  // when the renewal that produced this lease was sent
     Instant end;
     uint32_t renewals_left = 0;
-    // A ring buffer with the send times of recent lease renewals. granted() ignores the reply to a
-    // renewal that is no longer listed here, so the buffer must be large enough for all renewals
-    // that are sent during one round trip.
+    // A ring buffer with the send times of recent lease renewals. To reject leases that were meant
+    // for an earlier process, granted() only accepts replies to the renewals listed here. So the
+    // buffer must be large enough for all renewals that are sent during one round trip.
     std::array<Instant, 64> asked = {};
     size_t asks = 0;
   };
   struct Scope {
     uint32_t lease = 0;  // index into leases_
     uint64_t session = 0;
-    // A generation number. Each cached response of this scope stores a copy, and is valid only
-    // while the copy matches. Changing the number thus invalidates all of them.
+    // A generation number. Each response cached from this leader and group stores a copy, and is
+    // valid only while the copy matches. Changing the number thus invalidates all of them.
     uint64_t number = 0;
   };
   struct Request {

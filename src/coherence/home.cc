@@ -127,8 +127,8 @@ bool Home::may_propose(GroupId id, Ticket ticket, Instant now) {
   }
   resolve_writes(id, now);
   Group& group = *group_at(id);
-  // The write must wait until no node can serve the old value any more, and until the leases of
-  // earlier leaders have expired.
+  // The write must wait until no node can serve the old value from its cache. This leader does not
+  // know what was cached under earlier leaders, so their cache leases must have expired too.
   const bool is_free =
       find(group, ticket).owed == 0 || MUTANT(cache_writes_are_proposed_at_once);  // [5]
   return is_free && now >= group.writes_from;                                      // [11]
@@ -171,8 +171,8 @@ void Home::close(Group& group, const Write& write) {
   if (write.touched.everything) {
     --group.busy_wholly;
     if (write.owed == 0) {
-      // No node has any response of this group cached now: all nodes have acknowledged the
-      // invalidation, and caching was blocked during the write.
+      // This write has invalidated all keys of the group. All nodes have acknowledged that, and
+      // caching was blocked meanwhile, so no node has any of these keys cached now.
       group.holders.clear();
     }
   }
@@ -187,8 +187,9 @@ Home::Write& Home::find(Group& group, Ticket ticket) {
 
 // ---- waiting for holders ------------------------------------------------------------------------
 
-// Tells all nodes to drop their cached keys of the group. This happens when this node stops leading
-// the group, when the group is idle, and when too many of its keys are tracked.
+// A leader tracks which nodes cache which keys. To be able to forget that, it tells all nodes to
+// drop their cached keys of the group. This happens when this node stops leading the group, when
+// the group is idle, and when too many of its keys are tracked.
 void Home::drop_all(GroupId id, Instant now) {
   (void)open(id, {.touched = {.everything = true}, .begun = now, .is_drop = true}, now);
 }
@@ -215,8 +216,8 @@ void Home::settled(Group& group, Write& write, size_t place) {
   if (write.touched.everything) {
     // The node has dropped all cached responses of the group, so no other pending write needs to
     // wait for it either. Those writes could otherwise wait forever: may_renew() resends lost
-    // invalidations only to the nodes in `anybody`, and the next line removes the node from that
-    // set.
+    // invalidations only to the nodes that may have cached something (`anybody`), and the next line
+    // removes the node from that set.
     group.anybody &= ~bit_of(place);
     for (Write& other : group.writes) {
       other.owed &= ~bit_of(place);
@@ -328,7 +329,8 @@ bool Home::may_renew(GroupId id, size_t place, Instant now, Leadership& leadersh
             (now - write.begun < options_.ack_timeout || MUTANT(cache_debtors_get_leases));  // [12]
     }
   }
-  // A leader that may have been deposed must not extend leases, because its successor may write.
+  // A leader that may have been deposed must not extend cache leases: its successor may change
+  // values, and the caches would then be stale.
   const bool is_home = group->leads && leadership.is_certain(id);
   return may && (is_home || MUTANT(cache_deposed_homes_renew));  // [3]
 }

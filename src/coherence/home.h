@@ -92,7 +92,8 @@ class Home {
 
   // ---- reads ----------------------------------------------------------------------------------
   // Records that the node `reader` is about to cache the response with the id `line`. Returns the
-  // number of the reader's lease session, or nothing if the response must not be cached.
+  // session number of the reader's lease, or nothing if the response must not be cached. The cached
+  // response is valid only until that number changes.
   // REQUIRES: watches(group) is true, the response was read from committed state, and this node is
   // certain that it is still the leader.
   [[nodiscard]] std::optional<uint64_t> keep(GroupId group, LineId line, NodeId reader,

@@ -118,9 +118,9 @@ using Step = HomeRequest::Verb;
 // request from blocking the event loop for long.
 constexpr uint64_t kSweptMax = 10'000;
 
-// A leader saves its dirty values before it transfers the leadership. Once at most this many are
-// left, it blocks new writes to write-back regions, so that it can finish. Saving the rest takes
-// only milliseconds, so clients are not blocked for long.
+// Dirty values, which are not in the backing store yet, exist only in the leader's memory. So the
+// leader saves them before it transfers the leadership. Once at most this many are left, it blocks
+// new writes to write-back regions, so that it can finish. Saving the rest takes only milliseconds.
 constexpr uint64_t kLastUnsaved = 500;
 
 constexpr Duration kFinishedFor = Duration::millis(limits::kKeyedAnswerMillis);
@@ -232,8 +232,9 @@ HomeStore::Readiness HomeStore::check(GroupId group, const HomeRequest& request,
     return Readiness::kRefused;
   }
   const bool is_claimed = item != nullptr && item->is_claimed(now);
-  // A client that fetches a missing value itself (kLoad) locks (claims) the key, possibly for a
-  // long time. So other requests do not wait for that lock, and a write to the key breaks the lock.
+  // A claim is a lock on a key, for which other claims normally wait. But a client that fetches a
+  // missing value itself (kLoad) may hold its claim for a long time. So no request waits for such a
+  // claim, and a write to the key breaks it.
   const bool is_loading = is_claimed && item->state == Known::kAbsent;
   const auto busy = request.waits ? Readiness::kBusy : Readiness::kRefused;
   switch (request.verb) {
@@ -274,8 +275,8 @@ HomeStore::Readiness HomeStore::check(GroupId group, const HomeRequest& request,
   if (!request.is_dirty() || (item != nullptr && item->is_dirty) || room == rooms_.end()) {
     return Readiness::kReady;
   }
-  // While the backing store rejects values, no further key may become dirty. Removals are still
-  // accepted, because they may free space in the store.
+  // This write would add a dirty key, which must later be saved to the backing store. Reject it
+  // while the store refuses values. Removals are accepted, because they may free space there.
   if (room->second.refused != 0 && request.verb == Step::kPut) {
     return Readiness::kUnsavable;
   }
@@ -381,16 +382,17 @@ bool HomeStore::reuses_key(GroupId id, const WriteId& write, Stamp now) const {
 }
 
 // Returns true if the request is a retry, and this node cannot tell whether the first attempt was
-// applied. For example, the previous leader may have applied it. Such a retry must be rejected,
-// because repeating the write could overwrite a newer value.
+// applied. Writes are remembered only in the leader's memory, and only for a few minutes, so this
+// happens after a failover, for example. Such a retry must be rejected, because repeating the write
+// could overwrite a newer value.
 bool HomeStore::may_be_duplicate(GroupId id, const HomeRequest& request, Stamp now) const {
   const WriteId& write = request.once;
   if (write.age == Duration() || !serves(id) || finished(id, request, now) != nullptr) {
     return false;
   }
-  // If a compare-and-swap still finds its expected version (`number`), its first attempt was not
-  // applied, because versions never repeat. A retry that must wait (kBusy) is not rejected yet,
-  // because its first attempt may finish during the wait.
+  // Two kinds of retry need not be rejected. A compare-and-swap that still finds its expected
+  // version (`number`) was not applied before, because versions never repeat. A retry that must
+  // wait (kBusy) is judged later, because its first attempt may finish during the wait.
   if ((request.condition == HomeRequest::Condition::kNumber &&
        holds(request, find(id, request), now)) ||
       check(id, request, now) == Readiness::kBusy) {
@@ -400,10 +402,9 @@ bool HomeStore::may_be_duplicate(GroupId id, const HomeRequest& request, Stamp n
   return group.finished.contains(write) || now - write.age <= group.remembers_after;
 }
 
-// Records the result of a write that has an idempotency key, so that retries can be deduplicated. A
-// kSeize request locks the key so that its sender can write directly to the backing store. This
-// node may never learn the outcome of that write, so it is recorded as "in doubt". Other requests
-// that only lock the key are not recorded.
+// Records the result of a write that has an idempotency key, so that retries can be deduplicated.
+// Requests that only lock a key are not recorded, except kSeize. Its sender goes on to write to the
+// backing store, and this node may never learn the outcome. So a kSeize is recorded as "in doubt".
 void HomeStore::remember(GroupId id, const HomeRequest& request, const HomeAnswer& answer,
                          Stamp now) {
   const bool is_in_doubt = request.verb == Step::kSeize;
@@ -424,8 +425,8 @@ void HomeStore::remember(GroupId id, const HomeRequest& request, const HomeAnswe
   }
 }
 
-// Applies the request to the item. REQUIRES: leave_room() has removed the item from its region's
-// counters and queues.
+// Applies the request to the item. REQUIRES: leave_room() was called for the item, because the
+// region's size counters and eviction order depend on the item's value and state.
 void HomeStore::change(Item& item, const HomeRequest& request, uint64_t number, Stamp now) {
   if (request.claims()) {
     item.claim = number;
@@ -443,8 +444,8 @@ void HomeStore::change(Item& item, const HomeRequest& request, uint64_t number, 
   const bool is_restored =
       std::exchange(item.is_put_aside, false) && request.verb == Step::kRestore;
   if (request.verb == Step::kRestore || (request.verb == Step::kRemove && was_claim)) {
-    // The request only unlocks the key. If the old value was hidden while the key was locked
-    // (kSeize), kRestore also makes that value visible again.
+    // The request only unlocks the key. kSeize hides the cached value while its sender writes to
+    // the backing store; kRestore makes that value visible again.
     item.state = item.is_dirty ? item.state : is_restored ? Known::kValue : Known::kUnknown;
     return;
   }
@@ -545,8 +546,9 @@ void HomeStore::leave_room(Item& item) {
   }
 }
 
-// Evicts clean values until the region is within its limits. Other nodes need no invalidation,
-// because their cached copies are still up to date.
+// Evicts values until the region is within its limits. Values that still have to be saved to the
+// backing store are never evicted. Other nodes need no invalidation, because their cached copies
+// are still up to date.
 void HomeStore::make_room(Room& room) {
   while (Line* const victim = room.clean.victim()) {
     ++room.clean.counts.evictions;

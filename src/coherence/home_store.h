@@ -44,7 +44,7 @@ namespace quorate::coherence {
 
 // Each write and each key lock (claim) gets a fencing number. These numbers have the leader's Raft
 // term in their upper bits, and a counter in the lower kNumberBits. At 50,000 writes per second,
-// the counter lasts for eight months.
+// the counter is large enough for a term of eight months.
 inline constexpr int kNumberBits = 40;
 [[nodiscard]] constexpr uint64_t first_number_of(Term term) { return term.value() << kNumberBits; }
 [[nodiscard]] constexpr Term term_of_number(uint64_t number) { return Term(number >> kNumberBits); }
@@ -54,7 +54,8 @@ struct WriteId {
   state::CommandKey key = {};  // the call's idempotency key; if unset, retries are not detected
   uint64_t fingerprint = 0;    // hash of the call; detects a key reused for another request
   uint64_t item = 0;           // the position of the write in a batch
-  // In a retry, an upper bound on the time since the first attempt; otherwise zero.
+  // In a retry, an upper bound on the time since the first attempt; otherwise zero. The leader uses
+  // it to tell whether it would still remember that attempt.
   Duration age = {};
 
   bool operator==(const WriteId&) const = default;
@@ -85,7 +86,7 @@ struct HomeRequest {
   std::string_view value = {};
   Duration ttl = {};  // zero: no expiry. For a claim: its duration
   Condition condition = Condition::kNone;
-  uint64_t number = 0;  // with Condition::kNumber, the expected number of the value or claim
+  uint64_t number = 0;  // with Condition::kNumber, the key's expected fencing number
   bool waits = false;   // if the key is claimed, wait instead of failing
   // The name of the region, if the region uses write-back. A non-empty name marks the value as
   // dirty, so that the leader saves it to the backing store later. Empty for all other writes.
@@ -157,9 +158,10 @@ class HomeStore {
   // remain available from take_orphans().
   void end(GroupId group);
   [[nodiscard]] bool serves(GroupId group) const { return groups_.contains(group); }
-  // Starts or cancels the preparation for a leadership transfer. During the preparation, dirty
-  // values are saved at once instead of after the write-back delay. When only a few are left,
-  // check() returns kBusy for new writes to write-back regions, so that the backlog can drain.
+  // Starts or cancels the preparation for a leadership transfer. Dirty values exist only on this
+  // node, so during the preparation they are saved at once instead of after the write-back delay.
+  // When only a few are left, check() returns kBusy for new writes to write-back regions, so that
+  // the backlog can drain.
   void hand_over(GroupId group, bool hands_over);
   [[nodiscard]] bool is_handed_over(GroupId group) const;
   // The number of the group's writes that have not reached the backing store yet.
@@ -168,14 +170,14 @@ class HomeStore {
   // The views in the result are valid until the next change. REQUIRES: serves(group).
   [[nodiscard]] HomeAnswer get(GroupId group, const HomeRequest& request, Stamp now);
   enum class Readiness : uint8_t { kReady, kRefused, kBusy, kUnsavable };
-  // Returns kReady if a write may be applied now. kRefused means that the write must not be
-  // applied, for example because it repeats a completed write. kBusy means that it must wait for
-  // the key to be unlocked or for dirty values to be saved. kUnsavable means that the backing store
-  // currently rejects values.
+  // Says whether a write may be applied now (kReady), or why not:
+  // - kRefused: it must not be applied at all, for example because it repeats a completed write.
+  // - kBusy: it must wait until the key is unlocked, or until dirty values are saved.
+  // - kUnsavable: the backing store currently rejects values.
   [[nodiscard]] Readiness check(GroupId group, const HomeRequest& request, Stamp now) const;
   // Applies the request if check() returns kReady. Otherwise returns the key's current state.
   [[nodiscard]] HomeAnswer apply(GroupId group, const HomeRequest& request, Stamp now);
-  // Returns an error in each of these cases:
+  // Returns the error with which the request must be rejected, if any. The reasons are:
   // - The sender used region settings that differ from the current ones (`place`).
   // - The request's idempotency key was already used for a different call.
   // - The request is a retry, and the outcome of the first attempt is unknown.
@@ -222,7 +224,8 @@ class HomeStore {
     Stamp expires = Stamp::never();
     uint64_t claim = 0;
     Stamp claimed_until = Stamp();
-    // The value is hidden while a node writes the key to the backing store (kSeize).
+    // True while a node that writes the key to the backing store has locked it (kSeize). Readers do
+    // not see the old value, but it is kept so that kRestore can bring it back.
     bool is_put_aside = false;
     bool is_dirty = false;
     bool is_refused = false;  // the backing store rejected the last save

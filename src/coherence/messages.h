@@ -23,8 +23,8 @@
 
 namespace quorate::coherence {
 
-// Asks for a new lease. `sent` is the time on the sender's monotonic clock, which the Grant returns
-// unchanged.
+// Asks for a new lease. `sent` is the time on the sender's monotonic clock. The Grant echoes it and
+// the lease counts from that time, so a delayed Grant cannot lengthen the lease.
 struct Renew {
   Instant sent;
   bool operator==(const Renew&) const = default;

@@ -96,7 +96,8 @@ class Region {
   void was_read(Line& line);
   // Must be called before the cache entry is erased or changes its size.
   void removing(Line& line);
-  // Returns the number of entries that were cached under this lease session (see ScopeRef).
+  // A cache entry is valid only under the lease with which it was cached. Returns the number of
+  // entries for this lease and generation (see ScopeRef).
   [[nodiscard]] uint64_t lines_of(ScopeRef scope) const {
     const bool is_known = scope.at < by_scope_.size() && by_scope_[scope.at].number == scope.number;
     return is_known ? by_scope_[scope.at].lines : 0;
@@ -115,8 +116,8 @@ class Region {
   void remember(LineId id);
 
   struct InScope {
-    // `number` is the newest generation of this lease (ScopeRef::number) seen so far. `lines`
-    // counts the cache entries of that generation. Entries of older generations are invalid.
+    // Counts the cache entries of one lease. A new generation of the lease invalidates all earlier
+    // entries, so `lines` counts only those of the newest generation seen so far, `number`.
     uint64_t number = 0;
     uint64_t lines = 0;
   };

@@ -37,7 +37,8 @@ struct RegionStats {
   uint64_t messages = 0;
 };
 
-// Statistics of the groups that a node leads.
+// Cache coherence statistics of the groups that a node leads. A group's leader (the "home") tracks
+// which nodes cache its values, and sends the invalidations.
 struct HomeStats {
   uint64_t lines = 0;          // responses that some node may have cached
   uint64_t invalidations = 0;  // messages sent, including repeats

@@ -152,7 +152,7 @@ class Admin {
   // The HTTP address of the node that leads a group; empty if that is not known.
   [[nodiscard]] virtual std::string leader_http(GroupId group) = 0;
 
-  // Records that a client has just completed a backup.
+  // Records the time of a completed backup in a metric, for alerts about overdue backups.
   virtual void note_backup() = 0;
 
   virtual void add_node(const NodeRequest& request, Done done) = 0;

@@ -309,8 +309,8 @@ Result<CallOptions> read_call_options(const Request& request) {
       const Result<uint64_t> millis = parse_number(*age, "Idempotency-Age");
       RETURN_IF_ERROR(millis);
       const auto since = static_cast<int64_t>(std::min(*millis, kIdempotencyAgeMillisMax));
-      // repeated() needs an upper bound on the time from the client's first attempt until this
-      // retry is applied. `since` is the time so far, and the retry may wait for up to `timeout`.
+      // The group rejects a retry that is too old to be deduplicated, so record an upper bound on
+      // its age: the time since the first attempt, plus the `timeout` for which it may still wait.
       options.key = state::repeated(options.key, Duration::millis(since) + *timeout);
     }
   }

@@ -253,7 +253,7 @@ void write_rights(const Request& request, state::ServiceId id, JsonWriter& json)
   json.end_array();
 }
 
-// Handles GET /access/self. The request has no caller if access control is off.
+// Handles GET /access/self. If access control is off, nobody is logged in: request.caller is null.
 Status who_am_i(AccessAdmin&, const Request& request, const Responder& responder) {
   const std::string asked(request.query_value("service").value_or(""));
   const Result<state::ServiceId> id = read_service(asked);

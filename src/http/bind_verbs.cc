@@ -111,8 +111,8 @@ void run(const Route& route, const Request& request, const Responder& responder)
                        send_answer(answer, origin, clock.wall(), responder);
                      });
   // Cancel the call if the client disconnects while waiting. A call that can wait has a nonzero id.
-  // Testing `may_wait` would not be enough, because some commands, such as acquiring a lock, wait
-  // without that flag.
+  // `may_wait` only marks the commands that get the generic `wait` parameter above. Others, such as
+  // acquiring a lock, can block too.
   const bool is_asked_once = route.verb.may_wait && options->until == Instant();
   if (call != 0 && !is_asked_once) {
     give_up_if_gone(route.api, call, responder);

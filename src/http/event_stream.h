@@ -17,7 +17,8 @@ namespace quorate::http {
 
 inline constexpr Duration kWatchHeartbeatInterval = Duration::seconds(5);
 
-// `Client` is verb::WatchClient, or the class that a service derives from it.
+// Sends the events of a watch over HTTP. `Client` is the interface that it implements:
+// verb::WatchClient, or a service's subclass of it.
 template <class Client>
 class EventStream : public Client {
  public:

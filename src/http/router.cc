@@ -145,8 +145,8 @@ void read_parameters(const Segments& pattern, const Segments& path, Router::Matc
 
 namespace {
 
-// A header that changes the meaning of a request, and its equivalent query parameter. A route
-// accepts the header only if the route's definition declares the header or the parameter.
+// A header that is unsafe to ignore, such as If-Match, and its equivalent query parameter. A
+// request with such a header is rejected unless its route declares the header or the parameter.
 struct Guard {
   std::string_view header;
   std::string_view parameter = {};

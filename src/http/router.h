@@ -69,8 +69,8 @@ struct RouteText {
   bool waits = false;        // requests may block, so their latency says nothing about the server
   bool reads = false;        // a POST that modifies nothing
   bool administers = false;  // it configures or removes an object, so the audit log records it
-  // True if the response is a stream of server-sent events. If `answer_example` is JSON, the route
-  // can also stream JSON lines.
+  // True if the response is a stream of server-sent events. A route that can also stream JSON lines
+  // documents that by giving JSON in `answer_example`.
   bool streams = false;
   bool destroys = false;  // it deletes a whole range of data, so the audit log records it
   // A JSON object with examples of the response fields that `answer_example` leaves out. It

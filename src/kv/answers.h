@@ -116,9 +116,9 @@ struct Ran {
     // reply to send if it times out.
     kBlocked = 1,
 
-    // kWrites and kTooLong mean that a batch sent as a read-only query has stopped early, because a
-    // query must neither write nor take long. The sender must resend the remaining commands as a
-    // write.
+    // A batch that is sent as a query bypasses the log, so it must neither write nor take long.
+    // kWrites and kTooLong mean that such a batch has stopped early. The sender must resend the
+    // remaining commands as a write.
     kWrites = 2,   // the next command needs to change the state
     kTooLong = 3,  // the next command needs more time, so the leader must run it speculatively
   };
@@ -174,8 +174,8 @@ struct TxnDone {
 };
 
 // The answer to a write such as Delete or Txn. The Api translates these writes into Redis commands
-// (see Request in commands.h), and builds the answer from the Redis replies. So this type needs no
-// encoding of its own.
+// (see Request in commands.h), and builds the answer from the Redis replies. Only those replies
+// travel between nodes, so this type needs no encoding.
 using RequestAnswer = std::variant<Status, Found, Written, Removed, Touched, Counted, TxnDone>;
 
 struct Rated {  // the answer to rate_limit

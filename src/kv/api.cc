@@ -261,9 +261,9 @@ void Api::split_write(std::vector<std::pair<GroupId, Verb>> parts, const WriteOp
   }
   WriteOptions each = options;
   if (parts.size() > 1 && !options.key.none()) {
-    // Record the idempotency key in every group of the keyspace, so that all groups reject a
-    // different batch that reuses it. A group that this batch does not write to gets a no-op (an
-    // empty Sweep) that carries the idempotency key.
+    // Each group deduplicates on its own. To detect a different batch that reuses the idempotency
+    // key, record the key in every group of the keyspace. A group that this batch does not write to
+    // gets a no-op (an empty Sweep) that carries the key.
     //
     // A split batch records a value derived from the idempotency key. The original value could
     // clash with the record that an earlier, unsplit batch has left in just one group.
@@ -294,8 +294,9 @@ bool Api::shrinks(GroupId group, Checked<Put> command) {
   return before.found() && command->value.size() <= before.value_bytes;
 }
 
-// Returns true if the request was routed with the same version of the cache settings that this
-// node's replica of `group` has (see state/routing.h). REQUIRES: that replica may serve reads.
+// A request that the cache service sends carries the version of the cache settings by which it was
+// routed (state/routing.h). Returns true if this node's replica of `group` has the same version.
+// REQUIRES: that replica may serve reads.
 bool Api::is_current_here(GroupId group, const Routing& routing) {
   const Hosted* const owner =
       proposer_.read_here(group, routing.owner, {Consistency::kEventual, {}}).machine;

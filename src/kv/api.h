@@ -54,9 +54,10 @@ struct WriteOptions {
   Routing routing = {};
 };
 
-// The lock domain that is reserved for the fencing tokens of the cache service. A write may use
-// this domain only together with WriteOptions::routing. Only the cache service sets that field, so
-// clients cannot forge such a token.
+// A write-back cache uses fencing tokens so that a keyspace rejects late writes of a former leader.
+// This lock domain is reserved for those tokens. A write may use this domain only together with
+// WriteOptions::routing. Only the cache service sets that field, so clients cannot forge such a
+// token.
 inline constexpr DomainId kCacheFences{UINT32_MAX};
 
 struct ReadOptions {
@@ -277,8 +278,9 @@ class Api {
       return done(Result<typename V::Answer>(Status(Reason::kShortOfMemory)), Origin{});
     }
     if (has_absolute_expiry(command) && proposer_.is_clock_skewed()) {
-      // The error must be retryable. The clock also counts as skewed for a moment after a restart,
-      // when a client may be retrying a write that was applied before the restart.
+      // An absolute expiry time needs an accurate clock. The error must be retryable. The clock
+      // also counts as skewed for a moment after a restart, when a client may be retrying a write
+      // that was applied before the restart.
       const Status refusal(Code::kUnavailable, redis::parse_error(redis::kClockSkewed).message());
       return done(Result<typename V::Answer>(refusal), Origin{});
     }
@@ -307,10 +309,10 @@ class Api {
     send<typename V::Answer>(group, {body, level}, options, std::forward<F>(done));
     scratch_ = std::move(body);
   }
-  // Inserts a hash of `run` into `body` at offset `at`. The group uses the hash to verify that a
-  // request with a known idempotency key equals the original request (see "stand-in" in
-  // state/batch.h). Run::level and Run::is_clock_skewed are not hashed, because the node may set
-  // them differently in a retry.
+  // A group checks that a retry with an idempotency key equals the original request. But the node
+  // may set Run::level and Run::is_clock_skewed differently in a retry. So this inserts a hash of
+  // the other fields of `run` into `body` at offset `at`, and the group compares that hash (see
+  // "stand-in" in state/batch.h).
   // REQUIRES: `body` has the routing and fence prefixes, but not yet the encoded Run.
   static void insert_fingerprint(Run run, size_t at, std::string& body);
   // True if the Put replaces a value by one that is no larger, judging by the local replica. Such a

@@ -11,7 +11,7 @@
 // Pub/sub messages have a second history, so that key changes cannot displace them. The main
 // history has an empty placeholder for each message.
 //
-// Invariant: outside speculative execution, history().end() equals revision().
+// Invariant: history().end() equals revision(), except while set_speculating() is in effect.
 #pragma once
 
 #include <cstdint>
@@ -32,7 +32,7 @@ class ChangeLog {
       : history_(history_bytes_max), messages_(history_bytes_max) {}
 
   // Call begin_entry() before applying a log entry, and begin_command() before each command in it.
-  // The history has a byte budget per entry and one per command, which these calls reset.
+  // The history has size limits per entry and per command (history.h), and starts counting again.
   void begin_entry() { history_.begin_entry(); }
   void begin_command(Stamp at) {
     at_ = at;
@@ -68,8 +68,9 @@ class ChangeLog {
     }
   }
   void bump_wake_count() { ++wake_count_; }
-  // While the leader executes commands speculatively, changes get revisions but are not written to
-  // the history. The caller must roll back these changes afterwards (see return_to()).
+  // The leader runs some commands, such as scripts, before replicating them (speculative
+  // execution). Watchers must not see those changes, so they get revisions but are not written to
+  // the history. The caller must roll them back afterwards (see return_to()).
   void set_speculating(bool is_speculating) { is_speculating_ = is_speculating; }
   void return_to(const Mark& mark) {
     revision_ = mark.revision;

@@ -48,8 +48,8 @@ using Command = std::variant<Put, PutMany, DeleteRange, Run, RateLimit, ExpireDu
                              DropKeyspace, Cleanup, SetCompression, CreateIndex, DropIndex, Fenced,
                              Release, Sweep, Forget, Evict, Shrink>;
 
-// The writes that have no command of their own in the state machine. The Api translates each into
-// Redis commands, and sends those as a Run (operations.h).
+// The writes that have no command of their own in the state machine. The Api translates each into a
+// batch of Redis commands (a Run); see operations.h.
 using Request =
     std::variant<Delete, Touch, Increment, Append, SetRange, DeleteMany, TouchMany, Txn>;
 

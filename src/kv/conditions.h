@@ -51,8 +51,9 @@ class Lifetime {
   int64_t micros_ = 0;
 };
 
-// Clients set an expiry with the parameter "ttl". The next three rules each allow one alternative
-// parameter: "keep_ttl", "persist" and "expires_at_ms", respectively (form.h).
+// Clients set a Lifetime field with the parameter "ttl". The field's Rule can allow one alternative
+// parameter (form.h): "keep_ttl" with kTtlOrKeep, "persist" with kTtlOrPersist, and "expires_at_ms"
+// with kTtlOrTime.
 inline constexpr Rule kTtlOrKeep = {.text = "Keep the current expiry time."};
 inline constexpr Rule kTtlOrPersist = {.text = "Remove the expiry."};
 inline constexpr Rule kTtlOrTime = {.text = "When the key expires, in milliseconds since 1970."};

@@ -145,7 +145,7 @@ void Form::read_field(const Field&, Range& range) {
                  : Range{start.value_or(""), end.value_or("")};
 }
 
-// A forgotten or empty prefix must not delete every key.
+// Deleting every key requires the flag `all`, so that a forgotten or empty prefix cannot do it.
 void Form::complete(DeleteRange& command) {
   const bool all = source_.flag({"all", kAllKeys}).value_or(false);
   refuse_if((command.range == Range()) != all,

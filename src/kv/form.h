@@ -76,8 +76,8 @@ class Form {
   FieldSource& source_;
   const KeyspaceId keyspace_;
   Texts& texts_;
-  // True if the client gave an empty "end". A Range treats that as "no upper bound", so it is
-  // rejected for DeleteRange.
+  // True if the client gave an empty "end". A Range treats that as "no upper bound", so DeleteRange
+  // rejects it rather than delete too much by accident.
   bool has_empty_end_ = false;
 };
 

@@ -84,13 +84,13 @@ class History {
     Stamp expires = Stamp::never();  // the key's expiry time after a put or a touch
   };
   // Call begin_entry() before applying a log entry, and begin_command() before each command in it.
-  // They reset the limits kPreviousBytesMax and kCommandCountedMax.
+  // They reset the byte budgets per entry (kPreviousBytesMax) and per command (kCommandCountedMax).
   void begin_entry() { previous_left_ = kPreviousBytesMax; }
   void begin_command() { countable_left_ = kCommandCountedMax; }
   // REQUIRES: revisions increase. Gaps are allowed, because key changes and Pub/Sub messages share
   // one sequence of revisions but are stored in separate History objects.
   void append(const Entry& entry);
-  // Advances end() past a change that is not stored.
+  // Advances end() past a revision that changed no key, and so has nothing to report to watchers.
   void skip_to(Revision revision) { end_ = revision; }
   // A saved position. If a command is undone, return_to() removes the changes that came after it.
   struct Mark {

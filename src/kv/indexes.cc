@@ -360,8 +360,8 @@ bool SecondaryIndexes::derive(const TableKeyParts& parts, std::string_view recor
     indexes_[parts.keyspace].push_back(std::move(index));
     return true;
   }
-  // This record is an index entry. Its index is already known, even during a restore, because index
-  // definitions sort before index entries in the table.
+  // This record is an index entry. A restore reads records in key order, and index definitions sort
+  // before entries, so the entry's index is already known.
   EntryName entry;
   if (!parse_entry(parts.name, entry) || !record.empty() || ordered_size(entry.place) == 0) {
     return false;

@@ -41,7 +41,7 @@ class SecondaryIndexes {
   // Returns false if there is no such index, or it is being dropped already.
   [[nodiscard]] bool drop(const DropIndex& command);
   // drop_all() stops maintaining the indexes of a dropped keyspace. The caller then erases their
-  // records, and passes each erased table key to forget().
+  // records from the group's table, and passes the key of each erased record to forget().
   void drop_all(KeyspaceId keyspace);
   void forget(KeyspaceId keyspace, std::string_view table_key);
   // Does background work on the keyspace's indexes: builds new ones, and removes the entries of
@@ -56,8 +56,9 @@ class SecondaryIndexes {
                               std::string_view after);
   void write_planned();
 
-  // Updates the in-memory list of indexes and their entry counts for one table record, during a
-  // restore or an undo (see Keys::derive()). Returns false if the record is malformed.
+  // Updates the in-memory list of indexes and their entry counts when a table record is added
+  // (`sign` is 1) or removed (-1). Called while a snapshot is restored or changes are rolled back.
+  // Returns false if the record is malformed.
   [[nodiscard]] bool derive(const TableKeyParts& parts, std::string_view record, int64_t sign);
   void clear() { indexes_.clear(); }
 

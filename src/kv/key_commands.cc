@@ -102,8 +102,8 @@ Status KeyCommands::check_many(const PutMany& command, Stamp at) {
   const bool is_limited = keys_.spaces().has_quota(command.keyspace);
   const bool surely_fits =
       nominal_bytes(keys_.table()) + limits::kRequestBytesMax <= kNominalBytesMax;
-  // Skip the lookups where it is harmless to count every key as new. They are needed in three
-  // cases: if_all_absent is set, the keyspace has a quota, or the table is nearly full.
+  // The size check may count every key as new, which saves a lookup per key. Lookups are only
+  // needed if if_all_absent is set, the keyspace has a quota, or the table is nearly full.
   const bool needs_lookup = command.if_all_absent || is_limited || !surely_fits;
   std::set<std::string_view> seen;
   for (size_t at_item = command.items.size(); at_item > 0; --at_item) {
@@ -131,10 +131,10 @@ Status KeyCommands::check_many(const PutMany& command, Stamp at) {
   return keys_.indexes().check_unique(command, at);
 }
 
-// Refuses a batch that would block the event loop for too long. A PutMany can neither pause nor be
-// undone, so its work is estimated in advance. Usually the request size limit already bounds the
-// work. The estimate is only needed if indexes must parse the values, or if the batch may overwrite
-// a lot of data.
+// Refuses a batch that would block the event loop for too long. A PutMany can neither yield to the
+// loop nor be rolled back halfway, so its work is estimated in advance. Usually the request size
+// limit already bounds the work. The estimate is only needed if indexes must parse the values, or
+// if the batch may overwrite a lot of data.
 Status KeyCommands::check_work(const PutMany& command, Stamp at) const {
   const uint64_t parsing_work = kIndexingWork * keys_.indexes().of(command.keyspace).size();
   const uint64_t replaced_bytes_max =

@@ -109,7 +109,8 @@ Answer KeyQueries::answer(const Scan& scan, Stamp now) const {
   return page;
 }
 
-// Checks that the history has all changes after a revision.
+// A group keeps only its recent key changes (`source`). Checks that a client can resume reading
+// them after the revision `after` without missing any.
 Status KeyQueries::check_position(const History& source, Revision after) const {
   if (after < source.begin()) {
     return Status(Code::kPreconditionFailed, "compacted: the history begins after revision " +

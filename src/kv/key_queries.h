@@ -2,7 +2,7 @@
 // KeyQueries: the queries on keys, indexes and changes. It changes nothing, and owns the
 // decompressed values that its answers point to.
 //
-//   1. A scan reads at most one page of records. Expired records count towards that limit.
+// A scan reads at most one page of records. Expired records count towards that limit.
 #pragma once
 
 #include <deque>

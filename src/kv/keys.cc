@@ -324,8 +324,8 @@ void Keys::expire_first() {
 // ---- derived data -------------------------------------------------------------------------------
 
 // Updates derived data, such as expiry timers and usage, for a record that was added (`sign` is 1)
-// or removed by a rollback (-1). Keyspace settings and index definitions are never rolled back, so
-// their removal is not handled.
+// or removed (-1). Records are removed this way only when writes are rolled back. Keyspace settings
+// and index definitions are never rolled back, so their removal is not handled.
 bool Keys::derive(std::string_view key, std::string_view record, int64_t sign) {
   TableKeyParts parts;
   if (!parse_key(key, parts)) {
@@ -383,8 +383,8 @@ void Keys::clear() {
   steps_ = 0;
 }
 
-// The digest covers the table and the revision. Revision 0 means that the store was never written.
-// It is left out, because an unused state machine must not affect the digest of its group.
+// Returns a hash of the table and the revision, for comparing replicas. A group creates its state
+// machines on first use, so one that was never written (revision 0) must not affect the hash.
 uint64_t Keys::digest() const {
   const Revision revision = log_.revision();
   return revision.none() ? table_.digest() : table_.digest() + mix64(revision.value());

@@ -29,7 +29,8 @@
 
 namespace quorate::kv {
 
-// The state machine limits the work of a command. Copying one byte costs 1 unit of work.
+// A command blocks its replica while it is applied, so its CPU work is estimated and limited.
+// Copying one byte costs 1 unit of work.
 //   kPackingWork      the cost of compressing one byte
 //   kLargeWork        the cost per byte of storing a large value in a batch; such a value is
 //                     either compressed or needs new memory in the table and the history
@@ -76,7 +77,8 @@ class Keys {
   // Begins a command. Returns false if the current log entry has used up its work limit.
   [[nodiscard]] bool begin(const ApplyContext& context);
   // Makes the next begin() reset the work counters, even if the log index is the same. Called after
-  // speculative execution, whose work must not count against the limit of the real log entry.
+  // the leader has executed commands such as scripts speculatively, before logging them. That work
+  // must not count against the limit of the real log entry.
   void end_entry() { entry_ = {}; }
   void add_steps(uint64_t steps) { steps_ += steps; }
 
@@ -94,8 +96,9 @@ class Keys {
   void remove(KeyHandle& handle, Change::Kind kind, bool keeps_rows = false);
   // Sets the expiry time. REQUIRES: the key is found, and the time is in the future.
   void touch(KeyHandle& handle, Stamp expires);
-  // Writes the record of a rate limit bucket or a fencing token, and moves its expiry time from
-  // `before` to `after`. `before` is never() for a new record.
+  // Besides users' keys, the table stores rate limit buckets and fencing tokens, which also expire.
+  // Writes such a record, and moves its expiry time from `before` to `after`. `before` is never()
+  // for a new record.
   void put_expiring(const Table::Place& place, std::string_view record, Stamp before, Stamp after);
   // Removes any record from the table: a user's key, a rate limit bucket, a fencing token or an
   // index record. The removal of a user's key, even an expired one, is added to the change log as
@@ -127,7 +130,8 @@ class Keys {
   // The work that the commands of the current log entry have done so far, in the unit of copied
   // bytes. It includes writing, compressing and parsing values.
   [[nodiscard]] uint64_t work() const { return work_; }
-  // The budget steps (redis::Budget) that the Redis commands of the current log entry have used.
+  // The CPU work that the Redis commands of the current log entry have done, in the unit of
+  // redis::Budget ("steps").
   [[nodiscard]] uint64_t steps() const { return steps_; }
   // The number of keys that this replica has removed because of their TTL. The count is not
   // replicated.

@@ -8,8 +8,8 @@
 
 namespace quorate::kv {
 
-// Settings may arrive twice or out of order, because the sender repeats them until every group has
-// answered. So a command is ignored unless its revision is newer than the stored one.
+// A keyspace's settings are sent to each of its groups, repeatedly until all have responded. They
+// may thus arrive twice or out of order, and are ignored unless their revision is newer.
 Answer KeyspaceCommands::run(const SetKeyspace& command, const ApplyContext&) {
   RETURN_IF_ERROR(spaces_.check_lives(command.keyspace));
   SpaceRecord record = spaces_.record(command.keyspace);

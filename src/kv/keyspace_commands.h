@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // KeyspaceCommands: changes the settings and indexes of keyspaces, and drops keyspaces. Long work
 // is done incrementally by Cleanup commands, which the leader proposes until the work is finished.
-// The class Undo cannot roll back any command in this file. Invariant:
+// Unlike writes of keys, these commands cannot be rolled back (see Undo). Invariant:
 //
 //   1. needs_cleanup_ has exactly the keyspaces that are being removed or have unfinished index
 //      work.
@@ -28,8 +28,8 @@ class KeyspaceCommands {
   Answer run(const CreateIndex& command, const ApplyContext& context);
   Answer run(const DropIndex& command, const ApplyContext& context);
   Answer run(const Cleanup& command, const ApplyContext& context);
-  // Recomputes which keyspaces need Cleanup commands. Call it after the state has been cleared or
-  // restored from a snapshot.
+  // Recomputes which keyspaces have background work left (their removal, or index work), which
+  // Cleanup commands do. Call it after the state has been cleared or restored from a snapshot.
   void find_work() { needs_cleanup_ = with_work(); }
 
   [[nodiscard]] bool has_work() const { return !needs_cleanup_.empty(); }

@@ -86,7 +86,8 @@ meta::ChangeObject change_of(const Keyspace& keyspace) {
   return change;
 }
 
-// Converts the catalogue object in an answer to a Keyspace.
+// The meta group stores each keyspace as a generic object in its catalogue. This converts the
+// object in a response of that group to a Keyspace.
 Result<Keyspace> catalogued(const meta::Answer& answer) {
   RETURN_IF_ERROR(answer);
   const auto* found = std::get_if<meta::ObjectFound>(&*answer);
@@ -243,7 +244,7 @@ void Keyspaces::list(const std::string& after, uint32_t limit, Done<List> done, 
           return;
         }
         List list{.keyspaces = {}, .more = found->more};
-        // The default keyspace may be missing from the catalogue. Insert it at its sorted position.
+        // The default keyspace exists even if it was never stored. Insert it in sort order.
         bool has_default = after >= kDefaultKeyspace;
         for (const meta::Object& object : found->objects) {
           if (!has_default && object.name >= kDefaultKeyspace) {
@@ -391,7 +392,7 @@ void Keyspaces::finish_settling(const Keyspace& keyspace, const Shared& done) {
                  (*done)(status, ready);
                  return;
                }
-               // Another client updated the catalogue first, with the same or newer settings.
+               // Another client has already stored the same or newer settings. Return those.
                find(name,
                     [done](const Status& found, const Keyspace& now) { (*done)(found, now); });
              });

@@ -74,7 +74,7 @@ void append_row(const Delete& op, std::string& out) {
 }
 
 void append_row(const Touch& op, std::string& out) {
-  // The conditions of _KV.TOUCH, in the order of Touch::When.
+  // The condition argument of the internal Redis command _KV.TOUCH, indexed by Touch::When.
   constexpr std::string_view kWhen[] = {"always", "nx", "xx", "gt", "lt"};
   CommandBuilder{"_kv.touch", op.key, kWhen[static_cast<size_t>(op.when)]}
       .lifetime(op.lifetime)
@@ -143,8 +143,8 @@ Operations::Operations(const Request& request) {
         add(verb);
       },
       request);
-  // A request on several keys runs as a transaction. A request on one key is atomic without one,
-  // and as a transaction it would fail with a confusing message about a rollback.
+  // A request on several keys becomes several Redis commands, so it needs a transaction. A request
+  // on one key is already atomic, and a transaction would add a confusing "rollback" to its errors.
   if (decoder_.shape_ != Decoder::Shape::kOneKey) {
     run_.kind = Run::Kind::kAtomic;
   }
@@ -165,8 +165,8 @@ void Operations::add(const Txn& txn) {
   }
 }
 
-// A batch becomes one Redis command per key instead of one with all keys, because the state machine
-// only checks its work limit between commands.
+// Generates one Redis command per key, not a single command for all keys. The state machine limits
+// how much work a request may do, and can check that limit only between commands.
 void Operations::add(const DeleteMany& request) {
   decoder_.shape_ = Decoder::Shape::kDeleteMany;
   for (const std::string_view key : request.keys) {

@@ -67,7 +67,7 @@ struct Item {
 };
 
 struct Change {
-  // Watchers receive only the first three kinds.
+  // Clients that watch keys receive only kPut, kDelete and kExpire.
   enum class Kind : uint8_t {
     kPut = 0,
     kDelete = 1,
@@ -81,8 +81,8 @@ struct Change {
     kUnindex = 7,
     kMessage = 8,  // a Pub/Sub message; `key` is its channel
     kShardMessage = 9,
-    // A node process has stopped or timed out, and its subscriptions were removed. `version` holds
-    // the id of that process.
+    // A node process has stopped or timed out, and its Pub/Sub subscriptions were removed.
+    // `version` holds the id of that process.
     kForgotten = 10,
   };
   Kind kind = Kind::kPut;

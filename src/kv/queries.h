@@ -202,7 +202,7 @@ struct Trail {
   Revision after = {};
   uint64_t limit = 0;      // changes; 0 means the maximum
   uint64_t bytes_max = 0;  // the maximum size of the page; 0 means the maximum
-  // If true, only the separate history of Pub/Sub messages is read (ChangeLog::messages()).
+  // If true, the query returns only Pub/Sub messages, and no key changes.
   bool only_messages = false;
   static void fields(auto& self, auto& io) {
     io("after", self.after);

@@ -75,9 +75,9 @@ inline constexpr uint64_t kNominalOverheadBytes = 64;
 [[nodiscard]] inline uint64_t nominal_bytes(const Table& table) {
   return table.bytes() + table.size() * kNominalOverheadBytes;
 }
-// The limit on nominal_bytes() of one group's table. The nominal size overestimates tiny records,
-// but even they can fill more than 32 GiB of real memory within this limit. At the limit, a table
-// uses less than half of the chunks that its allocator (state/slab.h) can address.
+// The limit on nominal_bytes() of one group's table. It keeps the table below half of what its
+// allocator (state/slab.h) can address. It still allows more than 32 GiB of real memory, even with
+// tiny records, whose size nominal_bytes() overestimates.
 inline constexpr uint64_t kNominalBytesMax = uint64_t{96} * 1024 * 1024 * 1024;
 
 // The key of a record in the table: a prefix for the keyspace and the kind of record, and then the
@@ -392,7 +392,8 @@ inline constexpr uint8_t kSaysCompression = 4;
 }
 
 // The definition of a secondary index. While the index is built, `cursor` is the last key that was
-// processed. If building a unique index failed on a duplicate value, `cursor` is that value's key.
+// processed. Building a unique index fails at a key whose value is already indexed for another key.
+// `cursor` is then the key at which the build stopped.
 struct IndexRecord {
   uint16_t number = 0;
   IndexStage stage = IndexStage::kBuilding;

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// RedisPart and RedisStore. This file runs Redis commands (as reads, from the log, and
-// speculatively on the leader), implements the store that they work on, and does the leader's
+// RedisPart and RedisStore. This file runs Redis commands, and implements the store that they work
+// on. Most writes run on every replica. Scripts run "speculatively": only the leader runs them,
+// then undoes their writes and proposes those writes to Raft. The file also does the leader's
 // background work: freeing the elements of deleted collections, undoing blocking pops that were not
 // acknowledged, removing the subscriptions of dead nodes, and evicting keys.
 #include "kv/redis_part.h"
@@ -23,13 +24,13 @@ namespace {
 // A batch of pipelined commands (a Run) stops early once its replies exceed this size. The client's
 // node then sends the remaining commands in a new batch.
 constexpr size_t kPipelineReplyBytes = 1024 * 1024;
-// When the leader runs a script or another speculative command, it records the writes and replies,
-// and proposes them as a single command. This limit on their total size keeps that command below
-// the maximum size of a request.
+// A speculative command, such as a script, runs only on the leader. The leader records the writes
+// and replies, and proposes them as a single command. This limit on their total size keeps that
+// command below the maximum size of a request.
 constexpr size_t kSpeculationBytesMax = limits::kRequestBytesMax - 256 * 1024;
 // A buffer that has grown beyond this is not kept for the next command.
 constexpr size_t kKeptBufferBytes = 2 * kPipelineReplyBytes;
-// A batch of pipelined commands also stops early once it has done as much work as copying this many
+// A batch of pipelined commands stops early once it has done as much work as copying this many
 // bytes. The remaining commands need a new request, which an overloaded node can reject.
 constexpr uint64_t kPipelineWorkBytes = limits::kValueBytesMax;
 // These two divisors limit how long it takes to apply one log entry. A batch of pipelined commands
@@ -53,9 +54,10 @@ void reuse(std::string& buffer) {
 }
 
 // Returns false for the commands that change keyspace settings or index definitions, which Undo
-// cannot roll back. Speculative execution is always rolled back, so it must skip these commands. A
-// script that follows one of them is therefore run on a different state than the replicas will
-// have. replay() detects this by comparing digests, and the script is retried.
+// cannot roll back. The leader runs a batch with scripts ahead of the log and then rolls it back,
+// so it must skip these commands. A script that follows one of them is therefore run on a different
+// state than the replicas will have. replay() detects this by comparing digests, and the script is
+// retried.
 bool can_be_undone(const Command& command) {
   return !std::holds_alternative<SetKeyspace>(command) &&
          !std::holds_alternative<SetCompression>(command) &&
@@ -68,8 +70,8 @@ bool can_be_undone(const Command& command) {
 Answer answer_of(Result<Ran> ran) { return ran.ok() ? Answer(std::move(*ran)) : ran.status(); }
 
 // Stops a speculatively executed script as soon as its recorded writes (`effects`) are too large
-// for one Raft proposal. Each call is first passed on to `outer`, which lets the event loop run
-// during a long script.
+// for one Raft proposal. A running script calls its Yielder periodically. This class first passes
+// each such call on to `outer`, which lets the event loop run.
 class SpeculationYielder final : public Yielder {
  public:
   SpeculationYielder(Yielder* outer, const std::string& effects)
@@ -85,8 +87,8 @@ class SpeculationYielder final : public Yielder {
 
 // True if a key that was missing at the time of WATCH may have been created and deleted again
 // since. EXEC must fail in that case. The table has no trace of such a key, so this searches the
-// history. If the history does not reach back far enough, it returns true, and the client retries
-// its transaction.
+// replica's history of recent changes. If the history does not reach back far enough, it returns
+// true, and the client retries its transaction.
 bool may_have_come_and_gone(const Run& run, const History& history) {
   std::map<std::pair<KeyspaceId, std::string_view>, Revision> absent;
   Revision first = history.end();
@@ -263,9 +265,10 @@ bool RedisPart::conditions_hold(const Run& run, Stamp now) const {
          std::all_of(run.compares.begin(), run.compares.end(), holds);
 }
 
-// Runs the commands of `run`. The WATCH check may use the change history only in a read or in
-// speculative execution on the leader. The history differs between replicas, so it must not affect
-// a write that every replica executes.
+// Runs the commands of `run`. To detect a watched key that was created and deleted again, the WATCH
+// check needs the history of recent changes, which differs between replicas. So it uses the history
+// only if this replica alone runs the commands: in a read, or when the leader runs them first and
+// replicates only their writes.
 Result<Ran> RedisPart::perform(const Run& run, redis::Session& session) {
   reuse(replies_);
   redis::Reply reply(replies_, run.is_resp3 ? 3 : 2, limits::kRedisReplyBytesMax);
@@ -279,7 +282,7 @@ Result<Ran> RedisPart::perform(const Run& run, redis::Session& session) {
     return Status(Code::kTooLarge, "the conditions compare more than 64 MiB of compressed values");
   }
   session.steps += decompressed_bytes / kWorkPerStep;
-  // WATCH may only use the local change history if no other replica runs these commands.
+  // `is_only_here` means that no other replica runs these commands, so WATCH may use the history.
   const bool is_only_here = session.store == nullptr || session.effects != nullptr;
   Ran ran{.held = conditions_hold(run, session.now) &&
                   !(is_only_here && may_have_come_and_gone(run, keys_.log().history()))};
@@ -301,7 +304,7 @@ Result<Ran> RedisPart::perform(const Run& run, redis::Session& session) {
           keys_.table().bytes() > bytes_max) {
         break;
       }
-      // Give each pipelined command a full budget, so that batching cannot change its result.
+      // Reset the work limit for each pipelined command, so that batching cannot make it fail.
       session.steps_max = session.steps + budget_.steps;
       session.changed_bytes = 0;
     }
@@ -332,7 +335,7 @@ Result<Ran> RedisPart::perform(const Run& run, redis::Session& session) {
   ran.revision = log_.revision();
   ran.replies = replies_;
   ran.has_unacked_pop = has_unacked_pop_;
-  // At format level 0, a write reports no hits or misses, to match replicas on older releases.
+  // Until all replicas are upgraded (level > 0), writes omit hits and misses, like older releases.
   ran.lookups = session.store == nullptr || run.level > 0 ? session.lookups : redis::Lookups();
   return ran;
 }
@@ -347,9 +350,9 @@ void RedisPart::describe_wait(const redis::Blocked& blocked, Ran& ran) {
   ran.again = again_;
 }
 
-// Runs the Redis command in words_. During speculative execution, the command's writes and its
-// reply must stay within the size limit of a Raft proposal. Their size is only known afterwards, so
-// the command is undone if they turn out too large.
+// Runs the Redis command in words_. If only the leader runs it, as with a script, its writes and
+// its reply are replicated afterwards, and must fit into one Raft proposal. Their size is only
+// known afterwards, so the command is undone if they turn out too large.
 redis::Outcome RedisPart::step(redis::Session& session, redis::Reply& reply) {
   if (session.effects == nullptr) {
     return redis::execute(session, words_, reply);
@@ -371,9 +374,9 @@ redis::Outcome RedisPart::step(redis::Session& session, redis::Reply& reply) {
   return redis::Outcome::kStopped;
 }
 
-// Applies the writes that the leader recorded when it executed a script speculatively, and returns
-// the answer that it recorded. The writes are only valid for the state and the timestamp that the
-// leader used, so they are refused if either differs.
+// Only the leader runs a script, and it logs the script's writes and answer. Each replica calls
+// this function to apply those writes and return that answer. The writes are only valid for the
+// state and the timestamp that the leader used, so they are refused if either differs.
 Answer RedisPart::replay(const Run& effects, const ApplyContext& context) {
   const bool is_same = effects.digest == keys_.digest() && effects.at == context.at;
   if (!is_same) {
@@ -416,7 +419,8 @@ void RedisPart::speculate(std::string_view bytes, const ApplyContext& context,
                           const std::function<Answer(const Command&)>& apply) {
   const Result<Command> command = decode_command(bytes);
   if (effort_of(bytes) != Effort::kSpeculative) {
-    // This command needs no speculation. Apply it anyway, so that later scripts see its changes.
+    // The leader is running a batch ahead of the log, to record the writes of its scripts. This
+    // command is logged as it is, but apply it too, so that later scripts see its changes.
     if (command.ok() && can_be_undone(*command)) {
       (void)apply(*command);
     }
@@ -558,8 +562,9 @@ RedisStore::Cost RedisStore::collect_cost() {
           .memory_bytes = part_.undo_.journal().bytes() - journal_bytes_before_ + growth};
 }
 
-// The number of table changes is taken from the undo journal, because the journal also has the
-// indirect ones, such as index updates and the removal of expired keys.
+// Returns the work done so far, which counts against a command's work limit. The number of table
+// changes is taken from the undo journal, because the journal also has the indirect ones, such as
+// index updates and the removal of expired keys.
 uint64_t RedisStore::work() const {
   const Journal& journal = part_.undo_.journal();
   return journal.size() * kStepsPerChange * kWorkPerStep + journal.bytes() + keys_.work() +
@@ -604,8 +609,8 @@ Status RedisStore::check_growth() const {
 }
 
 // The rest of this file is background work that the leader proposes: freeing the elements of
-// deleted collections, putting back unacknowledged pops, removing the subscriptions of dead nodes,
-// and evicting keys.
+// deleted collections, putting back popped elements whose delivery to a client was not confirmed,
+// removing the subscriptions of dead nodes, and evicting keys.
 namespace {
 
 constexpr Duration kUnackedPopTimeout = Duration::seconds(10);
@@ -614,8 +619,8 @@ constexpr uint64_t kSamples = 5;
 // How long a request to evict keys (Shrink) stays in effect. A node that is still over its memory
 // limit repeats the request well within this time, so eviction stops soon after the last request.
 constexpr Duration kGoalLifetime = Duration::seconds(1);
-// How much the table may still grow during eviction before writers must wait. It is enough for a
-// few full batches of writes.
+// How much the group's data may still grow during eviction before writers must wait. It is enough
+// for a few full batches of writes.
 constexpr uint64_t kGoalSlackBytes = 4 * limits::kBatchBytesTarget;
 constexpr Duration kEvictionRetryPause = Duration::millis(20);
 
@@ -732,9 +737,10 @@ Answer RedisPart::run(const Release& command, const ApplyContext& context) {
   return Settled{command.pop_ids.size()};
 }
 
-// Puts the element of an unacknowledged blocking pop back, even if that exceeds the quota. If the
-// key has been overwritten with another type in the meantime, the element is dropped. The overwrite
-// would also have destroyed it if it had never been popped.
+// If the delivery of a blocking pop to its client is not confirmed in time, this function puts the
+// element back, even if that exceeds the quota. If the key has been overwritten with another type
+// in the meantime, the element is dropped. The overwrite would also have destroyed it if it had
+// never been popped.
 void RedisPart::give_back(const Rows::UnackedPop& unacked, const ApplyContext& context) {
   if (keys_.spaces().check_room(unacked.keyspace, 0, 0).code() == Code::kNotFound) {
     return;  // the keyspace was dropped
@@ -831,8 +837,8 @@ bool RedisPart::is_eviction_due() const {
                              [this](const auto& it) { return must_evict(it.first); });
 }
 
-// Picks a keyspace with a probability proportional to its evictable bytes. REQUIRES: some keyspace
-// has evictable keys.
+// Picks the keyspace to evict from, with a probability proportional to its evictable bytes.
+// REQUIRES: some keyspace has evictable keys.
 KeyspaceId RedisPart::choose_keyspace(uint64_t random) const {
   uint64_t place = random % keys_.spaces().evictable_bytes();
   for (auto policy = rows_.eviction().policies().begin();; ++policy) {
@@ -844,8 +850,8 @@ KeyspaceId RedisPart::choose_keyspace(uint64_t random) const {
   }
 }
 
-// Picks a database with a probability proportional to its evictable keys. REQUIRES: the keyspace
-// has evictable keys.
+// Picks the database to evict from, with a probability proportional to its evictable keys.
+// REQUIRES: the keyspace has evictable keys.
 KeyspaceId RedisPart::choose_database(KeyspaceId parent, uint64_t random) const {
   const bool is_volatile = rows_.eviction().policies().at(parent).starts_with("volatile");
   const Amount used = keys_.spaces().against_quota(parent);

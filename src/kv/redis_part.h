@@ -57,8 +57,9 @@ class RedisPart final : private Keys::Publisher {
   [[nodiscard]] Answer run(const Run& command, const ApplyContext& context);
   [[nodiscard]] Answer run_query(const Run& query, Stamp now);
   void begin_speculation();
-  // Executes one encoded command speculatively on the leader. `apply` must apply a decoded command
-  // of any type to the state machine.
+  // Executes one encoded command, such as a script, on the leader before it is logged, to find out
+  // which writes to replicate. `apply` must apply a decoded command of any type to the state
+  // machine.
   void speculate(std::string_view bytes, const ApplyContext& context, SpeculationResult& result,
                  const std::function<Answer(const Command&)>& apply);
   void end_speculation(Yielder* yielder);
@@ -115,8 +116,8 @@ class RedisPart final : private Keys::Publisher {
   std::unique_ptr<redis::Interpreter> interpreter_;
 
   Yielder* yielder_ = nullptr;  // lets the current command pause; may be null
-  // True if the current batch of commands has popped an element provisionally: the element is put
-  // back unless the pop is acknowledged.
+  // True if a blocking pop in the current batch has removed an element. The reply could get lost,
+  // so the element is put back unless the client's node acknowledges the pop.
   bool has_unacked_pop_ = false;
   std::vector<std::string_view> words_;
   std::string replies_;
@@ -170,8 +171,8 @@ class RedisStore final : public redis::Store {
     return run_ != nullptr && (keys_.spaces().has_any_quota() || run_->growth != Run::Growth::kAny);
   }
   [[nodiscard]] Status check_growth() const;
-  // Return an estimate of the work done so far, and the table's memory usage. To get the cost of a
-  // command, call them before and after it, and take the difference.
+  // These return an estimate of the work done so far, and the table's memory usage. To get the cost
+  // of a command, call them before and after it, and take the difference.
   [[nodiscard]] uint64_t work() const;
   [[nodiscard]] uint64_t table_memory_bytes() const;
 
@@ -182,8 +183,9 @@ class RedisStore final : public redis::Store {
   const Run* const run_;
   size_t depth_ = 0;    // nesting depth of begin()
   Amount used_before_;  // usage at the outermost begin(); set only if has_quota()
-  // True if the first write since the outermost begin() was a command that is allowed at the memory
-  // limit, such as LPOP. Unset until that first write.
+  // At the memory limit, a script may still be allowed to add data if its first write is a command
+  // like LPOP (Run::Growth::kToDrain). True if the first write since the outermost begin() was of
+  // that kind. Unset until that write.
   std::optional<bool> drains_;
   uint64_t nominal_bytes_before_ = 0;
   uint64_t table_memory_bytes_before_ = 0;

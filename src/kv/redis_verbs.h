@@ -33,8 +33,9 @@ struct Run {
     kBlocking = 2,  // one command, which may block its client
     kEffects = 3,   // the writes that the leader recorded while it ran a script
   };
-  // Says whether a command that only the leader executes, such as a script, may add data. The node
-  // that the client is connected to chooses the value, based on its own free memory.
+  // Whether a script adds data is only known once the leader runs it. So the node that the client
+  // is connected to says in advance whether growth is allowed, based on its own free memory. The
+  // same applies to the other commands that only the leader executes.
   enum class Growth : uint8_t {
     kAny = 0,
     kNone = 1,
@@ -82,8 +83,9 @@ struct Run {
   std::string_view pop_id = {};
   // The next three fields are only used with kEffects, which replicates the writes of a script that
   // the leader has run. `digest` and `at` are the state digest and the timestamp that the script
-  // ran with. A replica applies the writes only if both still match. `answer` is the encoded
-  // response for the client.
+  // ran with. A replica applies the writes only if both still match, because the writes may depend
+  // on the data and the time that the script has read. `answer` is the encoded response for the
+  // client.
   uint64_t digest = 0;
   Stamp at = {};
   std::string_view answer = {};
@@ -94,12 +96,12 @@ struct Run {
 
   [[nodiscard]] FieldError error() const;
   // Checks that this release supports the format level `level`, and that all commands exist at that
-  // level. Returns kCorrupted if not. A Run that fails this check halts a replica, so a node must
-  // never propose it.
+  // level. Returns kCorrupted if not. A node must never propose a Run that fails this check,
+  // because a replica stops at a log entry that it cannot execute.
   [[nodiscard]] Status check_known() const;
   [[nodiscard]] bool may_grow() const;
-  // True if one of the commands adds a little data but is still allowed at the memory limit, such
-  // as LMOVE (see redis::Keys::uses_reserve).
+  // A node at its memory limit keeps a reserve for commands that add only a little data, such as
+  // LMOVE. True if this Run contains such a command.
   [[nodiscard]] bool uses_reserve() const;
   static void fields(auto& self, auto& io) {
     io("is_tried", self.is_speculative);

@@ -62,8 +62,9 @@ PageResponse PageResponse::of(const Hits& page, const Wanted& wanted) {
 IndexesResponse IndexesResponse::of(const IndexList& list, const Wanted&) {
   IndexesResponse response;
   for (const IndexList::Index& index : list.indexes) {
-    // If the index build has failed, `cursor` is the conflicting key, which the client should see.
-    // During a build, `cursor` only tracks progress, and is not reported.
+    // Building a unique index fails if two keys have the same value. `cursor` is then the
+    // conflicting key, which the client should see. During a build, `cursor` only tracks progress,
+    // and is not reported.
     const bool has_failed =
         index.stage == IndexStage::kClearing || index.stage == IndexStage::kFailed;
     response.indexes.push_back({index.name, index.path, index.unique, index.stage, index.entries,

@@ -17,7 +17,8 @@ constexpr char kUnackedPopPrefix[] = {static_cast<char>(RecordKind::kChore), 'h'
 // Deleting a collection erases this many of its records at once. The rest are erased in the
 // background.
 constexpr uint64_t kRowsErasedAtOnce = 16;
-// The id of a blocking pop is a connection id of this many bytes, followed by the pop's number.
+// A blocking pop, such as BLPOP, has an id by which it is acknowledged (see UnackedPop). The id is
+// a connection id of this many bytes, followed by the pop's number.
 constexpr size_t kConnectionBytes = 16;
 constexpr size_t kUseSlots = 1 << 20;
 // The parameters of the LFU counter, with Redis's defaults. A new key starts above zero, so that it
@@ -177,8 +178,9 @@ void Rows::add_unacked_pop(const UnackedPop& unacked) {
   put(unacked_pop_key(unacked.pop_id), record);
 }
 
-// Erases the record of an unacknowledged blocking pop. Only the latest pop of each connection is
-// recorded. The pop ids are compared, so that a late call cannot erase the record of a newer pop.
+// Each connection's latest blocking pop is recorded, so that its element can be put back if the
+// client never receives it. This erases that record. The pop ids are compared, so that a late call
+// cannot erase the record of a newer pop.
 bool Rows::remove_unacked_pop(std::string_view pop_id, std::string& record, UnackedPop& unacked) {
   const std::string key = unacked_pop_key(pop_id);
   record = table_.find(key).value_or("");

@@ -125,27 +125,31 @@ class Rows {
   // rest as garbage for sweep().
   void drop(const redis::Head& head);
   void drop_meta_rows(KeyspaceId keyspace);
-  // Erases leftover elements of deleted collections, for at most `max` steps. Returns the number of
-  // steps taken.
+  // Erases leftover elements of deleted collections, for at most `max` steps of work: one per
+  // element, plus one per 8 KiB. Returns the number of steps taken.
   [[nodiscard]] uint64_t sweep(uint64_t max);
-  // Replaces any earlier unacknowledged pop of the same connection.
+  // Records a blocking pop, so that it can be undone if the client never receives the element.
+  // Replaces any earlier such record of the same connection.
   void add_unacked_pop(const UnackedPop& unacked);
   // Erases the record of an unacknowledged pop, or returns false if there is none with this id.
   // `record` receives the erased bytes, and `unacked` the parsed fields, which point into them.
   [[nodiscard]] bool remove_unacked_pop(std::string_view pop_id, std::string& record,
                                         UnackedPop& unacked);
-  // Erases up to kExpireItemsMax subscriptions of one node process, and returns their number.
+  // Erases up to kExpireItemsMax Pub/Sub subscriptions of the node process with the id `listener`.
+  // Returns the number erased.
   [[nodiscard]] uint64_t unsubscribe(uint64_t listener);
-  // Stores the table size that eviction must reach, or erases that record if `goal` is unset.
+  // Stores the size to which key eviction must shrink the table. An empty `goal` erases the stored
+  // size.
   void store_goal(const std::optional<Eviction::Goal>& goal);
-  // Updates the in-memory members for a record that is added (`sign` is 1) or removed (-1). Returns
-  // false if the record is malformed.
+  // Keeps the in-memory indexes and counters in sync with the table when a record is added (`sign`
+  // is 1) or removed (-1). Returns false if the record is malformed.
   [[nodiscard]] bool derive(std::string_view key, std::string_view record, int64_t sign);
   void clear();
 
   [[nodiscard]] bool has_garbage() const { return garbage_ > 0; }
   [[nodiscard]] Stamp next_pop_expiry() const { return unacked_pops_.next(); }
-  // The ids of up to kExpireItemsMax unacknowledged pops that have timed out.
+  // The ids of up to kExpireItemsMax blocking pops that were not acknowledged in time, and whose
+  // elements must therefore be put back.
   [[nodiscard]] std::vector<std::string_view> expired_pop_ids(Stamp now) const;
   [[nodiscard]] const std::map<uint64_t, Listener>& listeners() const { return listeners_; }
   [[nodiscard]] uint64_t subscriptions_of(uint64_t listener) const;

@@ -38,7 +38,7 @@ struct Amount {
   bool operator==(const Amount&) const = default;
 };
 
-// The error for a write that would grow the table beyond kNominalBytesMax.
+// The error for a write that would exceed the size limit of one Raft group (kNominalBytesMax).
 [[nodiscard]] Status group_is_full();
 
 class Spaces {
@@ -65,8 +65,8 @@ class Spaces {
   [[nodiscard]] bool has_any_quota() const { return has_any_quota_; }
   [[nodiscard]] bool has_quota(KeyspaceId keyspace) const;
   // Checks that the keyspace was not dropped and can grow by `keys` keys and `bytes` bytes. Set
-  // `has_grown` if the keyspace's usage already includes this growth. That also skips the checks
-  // that the group is not full and that eviction keeps up.
+  // `has_grown` to check after a write, when the usage already includes the growth. The group's
+  // size limit and the progress of eviction are then not checked.
   [[nodiscard]] Status check_room(KeyspaceId keyspace, uint64_t keys, int64_t bytes,
                                   bool has_grown = false) const;
   // The keys and bytes that count against the quota of a keyspace.

@@ -167,7 +167,7 @@ Stamp State::next_due() const {
 // of expiring keys would starve all other work. Two exceptions prevent that:
 //
 //   - Eviction may delay expiry by up to kExpiryDelayMax.
-//   - Half of the calls try other work first. The microseconds of `now` decide which calls.
+//   - Half of the calls try other work first. The microseconds of `now` serve as the coin flip.
 DueStep State::due_step(Stamp now, const Heard& heard) const {
   constexpr Duration kExpiryDelayMax = Duration::millis(50);
   const Stamp expiry = keys_.next_expiry();
@@ -273,8 +273,8 @@ size_t State::memory_bytes() const {
 }
 
 // Returns the memory usage. The change history and the Pub/Sub history each count as at most
-// kKvHistoryBytesMax. A large eviction can briefly push a history above that size, and counting the
-// excess would trigger further evictions.
+// kKvHistoryBytesMax. Each evicted key is recorded as a change, so a large eviction can briefly
+// push a history above that size, and counting the excess would trigger further evictions.
 State::Memory State::memory() const {
   const uint64_t records = record_memory_bytes();
   const uint64_t evictable = spaces_.evictable_bytes();

@@ -51,8 +51,8 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
  public:
   struct Options {
     size_t history_bytes_max = limits::kKvHistoryBytesMax;
-    // The maximum number of items per background command. It applies to building an index, clearing
-    // an index, and erasing dropped data.
+    // Building an index, clearing an index and erasing dropped data are split into many small
+    // commands. This is the maximum number of items that one such command processes.
     uint64_t cleanup_items = limits::kExpireItemsMax;
     // The factory for the Lua interpreter. It is called when this replica first runs a script as
     // the leader. Without a factory, scripts are rejected.
@@ -69,7 +69,7 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   // REQUIRES: the command passed check(). The answer's views are valid until the next apply().
   [[nodiscard]] Answer apply(const Command& command, const ApplyContext& context);
   // A fast path for Put, the most frequent command: decodes it, applies it and encodes the answer.
-  // Returns false, and does nothing, for any other command. See Quick in registry.h.
+  // Returns false, and does nothing, for any other command. See the concept `Quick` in registry.h.
   [[nodiscard]] bool apply_quickly(std::string_view bytes, const ApplyContext& context,
                                    std::string* answer);
   // The hooks for speculative execution and prefetching. They are documented in the interface
@@ -117,9 +117,9 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   [[nodiscard]] Stamp next_due() const;
   [[nodiscard]] DueStep due_step(Stamp now, const Heard& heard) const;
   [[nodiscard]] std::string due_command(Stamp now) const;
-  // If `query` is the heartbeat of a node process with Pub/Sub subscriptions, appends the id of
-  // that process to `out`. The leader records the time of the last heartbeat for each such id,
-  // which it calls a "subject".
+  // A node process keeps its Pub/Sub subscriptions alive with heartbeats, like a lease. If `query`
+  // is such a heartbeat, appends the name of that lease (its "subject": the id of the process) to
+  // `out`, so that the leader renews the lease.
   void subjects(const Query& query, std::vector<std::string>& out) const;
   [[nodiscard]] bool has_subject(std::string_view subject) const;
   // A counter that grows with each Pub/Sub message, and with each change that may unblock a waiting
@@ -180,8 +180,8 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   KeyspaceCommands keyspace_commands_{keys_, log_, rows_, spaces_, indexes_};
   KeyQueries queries_{keys_};
   std::unique_ptr<RedisPart> redis_;
-  // The number of table lookups and cursor steps made by commands that can yield to the event loop.
-  // work() excludes this number, in order to measure only work that blocks the loop.
+  // work() counts the table lookups and cursor steps that block the event loop. This is the number
+  // that it leaves out, because they were made by commands that can yield to the loop.
   uint64_t paused_work_ = 0;
   uint64_t cleanup_items_;  // not replicated: each command carries its own limit
 };

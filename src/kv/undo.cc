@@ -7,8 +7,9 @@ namespace quorate::kv {
 namespace {
 
 constexpr size_t kUndoStepsPerYield = 256;
-// A rollback counts its work in steps, to decide when to yield. Each change is one step, plus one
-// step per kUndoBytesPerStep bytes of its old and new record.
+// A long rollback yields periodically, so that it does not block the event loop. Its work is
+// counted in steps. Each change is one step, plus one step per kUndoBytesPerStep bytes of its old
+// and new record.
 constexpr size_t kUndoBytesPerStep = 256;
 
 }  // namespace

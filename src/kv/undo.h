@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// Undo: rolls back a command, a transaction or a speculative execution. It restores four things:
-// the table's records, the in-memory data derived from them, the revision, and the change history.
+// Undo: rolls back a command, a transaction, or a script that the leader ran before replicating it
+// (speculative execution). It restores four things: the table's records, the in-memory data derived
+// from them, the revision, and the change history.
 //
 // Keyspace settings and index definitions cannot be rolled back, and must not change after begin().
 //
@@ -25,7 +26,8 @@ class Undo {
   // then. Savepoints may be nested.
   void begin();
   void end();
-  // Rolls back to the last savepoint and removes it. Never yields if `yielder` is null.
+  // Rolls back to the last savepoint and removes it. A long rollback yields to the event loop
+  // through `yielder`, unless that is null.
   void undo(Yielder* yielder);
 
   [[nodiscard]] bool is_idle() const { return marks_.empty() && journal_.size() == 0; }

@@ -172,8 +172,8 @@ void Watches::PrefixWatch::ask_where(size_t place) {
                   if (held == nullptr) {
                     return;
                   }
-                  // If several groups fail, report an invalid cursor rather than a transient error,
-                  // because a retry would not help.
+                  // Only one error is reported for all groups. An invalid cursor (see take_where())
+                  // takes precedence over a failed query, because a retry would not fix it.
                   const Status taken =
                       usage.ok() ? take_where(sink_.positions_[place], *usage) : usage.status();
                   if (!taken.ok() && (usage.ok() || failure_.ok())) {
@@ -300,8 +300,8 @@ void Watches::PrefixWatch::hand_over(size_t place, const ChangeList& list) {
   }
 }
 
-// Notes that one group has finished deleting the dropped keyspace. The watch only ends when all
-// groups have, so that it delivers every deletion.
+// When a keyspace is dropped, each of its groups deletes its keys in the background. Notes that one
+// group has finished. The watch only ends when all have, so that it delivers every deletion.
 void Watches::PrefixWatch::note_dropped(size_t place) {
   sources_[place].is_dropped = true;
   if (std::all_of(sources_.begin(), sources_.end(),

@@ -8,6 +8,7 @@
 // history does not reach back far enough, they are fetched from the group's leader. So a watch
 // survives a leader change, and can resume on another node from the same positions.
 //
+// Invariants:
 //   1. The changes of one group are delivered exactly once, in revision order.
 //   2. A position never decreases, and never passes the last revision examined.
 //   3. A page of changes is small or has a single change, so a slow or lagging reader never gets
@@ -74,8 +75,9 @@ class Watches {
   explicit Watches(Api& api, Duration heartbeat_interval = Duration::seconds(1))
       : api_(api), loop_(api.proposer(), ServiceId::kKv, heartbeat_interval) {}
 
-  // Checks a client's request: the prefix, the rights, the number of watches and the cursor. If all
-  // keys with the prefix live in one group, the cursor may also be a plain revision number.
+  // Checks a client's request: the prefix, the rights, the number of watches and the cursor. A
+  // cursor has one revision per Raft group. If all keys with the prefix live in one group, the
+  // cursor may also be a plain revision number.
   [[nodiscard]] Result<Spec> admit(const Caller* caller, KeyspaceId keyspace,
                                    std::string_view prefix,
                                    std::optional<std::string_view> cursor) const;

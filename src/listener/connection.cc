@@ -436,8 +436,8 @@ void Connection::close() {
   }
   // Keep this object alive, because forget() below may drop the last other reference.
   const std::shared_ptr<Connection> self = shared_from_this();
-  // Record how much the client has received. The socket can only be queried for that while it is
-  // still open.
+  // has_delivered() must still work after the socket is closed. So ask the socket one last time how
+  // many bytes the client has acknowledged.
   (void)has_delivered(written_);
   phase_ = Phase::kClosed;
   stream_->close();

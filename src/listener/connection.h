@@ -64,7 +64,7 @@ class Output {
   [[nodiscard]] std::vector<boost::asio::const_buffer> begin_write();
   // Removes the bytes that were written.
   void sent(size_t size);
-  // Drops everything that is not being written.
+  // Discards the unsent output, except for the buffers of a write in progress.
   void drop();
 
  private:

@@ -35,7 +35,8 @@ class Sweep {
  public:
   using Connections = std::map<Key, std::shared_ptr<Connection>>;
 
-  // Returns the next few connections. They are copied, because closing one removes it from the map.
+  // Returns the next few connections to check for timeouts. They are copied, because closing one
+  // removes it from the map.
   [[nodiscard]] std::vector<std::shared_ptr<Connection>> next(const Connections& connections) {
     std::vector<std::shared_ptr<Connection>> few;
     auto at = begun_ ? connections.upper_bound(last_) : connections.begin();
@@ -67,8 +68,8 @@ class Connections : public std::enable_shared_from_this<Connections> {
     size_t input_bytes_max;   // for the buffered requests of all connections together
     size_t output_bytes_max;  // for the unsent responses of all connections together
     // A connection starts no further requests while it is at one of these limits. answer_bytes_max
-    // limits the estimated size of the responses that are being produced. unread_bytes_max also
-    // counts the responses that the client has not read.
+    // limits the estimated size of the responses that are being produced. unread_bytes_max limits
+    // that size plus the finished responses that the client has not read.
     size_t answer_bytes_max;
     size_t unread_bytes_max;
     Duration handshake_timeout;

@@ -37,7 +37,8 @@ class Gate {
   // Returns the name of the keyspace that a Redis connection uses after login, or "" for the
   // default keyspace. REQUIRES: admit() has just produced this Caller from these Credentials.
   [[nodiscard]] virtual std::string home_of(const Credentials&, const Caller&) { return {}; }
-  // Returns an error if this node must not change the cluster's configuration at present.
+  // Returns an error if this node must not change the cluster's configuration at present, for
+  // example because it cannot write its audit log.
   [[nodiscard]] virtual Status may_change() const { return {}; }
   // Adds an administrative action to the audit log, whether it has succeeded or not.
   virtual void note(std::string_view caller, std::string_view peer, std::string_view action,

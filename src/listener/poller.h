@@ -65,8 +65,8 @@ class Poller : public std::enable_shared_from_this<Poller> {
     IoError error;
     size_t size;
   };
-  // The callbacks that later() and again() have scheduled. The posted handler owns the batch, so it
-  // is freed even if the event loop is destroyed before the handler runs.
+  // The callbacks that later() and again() have scheduled. One handler on the event loop runs them.
+  // That handler owns the batch, so the batch is freed even if the loop is destroyed first.
   struct Batch {
     std::vector<Ended> ended;
     std::vector<Token> again;

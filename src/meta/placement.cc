@@ -219,8 +219,9 @@ class ReplicaSpread {
     }
   }
 
-  // Called if every node that could take a replica of this group is at its quota. Moves another
-  // group's replica off one of those nodes, and returns that node.
+  // Called if every node that could take a replica of this group already has its fair share of
+  // replicas (its quota). Moves another group's replica off one of those nodes, and returns that
+  // node.
   size_t make_room(size_t group) {
     std::vector<size_t> outside;
     for (size_t node = 0; node < nodes_; ++node) {
@@ -314,8 +315,8 @@ class ReplicaSpread {
   PairCounts together_;  // for each pair of nodes, the number of groups that contain both
 };
 
-// The state of one call of spread_leaders(). Only voters with `may_lead` can lead a group. Among
-// these, the candidates are the voters with the lowest `leader_rank`.
+// Implements spread_leaders(), which balances the leaders across the nodes. A group's leader is
+// chosen among its voters that have `may_lead` set and, of those, the lowest `leader_rank`.
 class LeaderSpread {
  public:
   LeaderSpread(const PlacementRules& rules, const Placement& placement,
@@ -444,9 +445,9 @@ class LeaderSpread {
     }
   }
 
-  // Evens out the remaining imbalance with chains of leadership transfers, in which each node
-  // passes one group to the next node. The loop ends even if weights or dead nodes make the quotas
-  // impossible to meet, because every chain reduces the imbalance.
+  // Brings each node closer to its quota (its fair number of leaders) with chains of leadership
+  // transfers: A passes a group to B, and B passes another to C. Every chain reduces the imbalance,
+  // so the loop ends even if weights or dead nodes make the quotas impossible to meet.
   void take_by_paths() {
     for (bool changed = true; changed;) {
       changed = false;
@@ -508,9 +509,9 @@ class LeaderSpread {
   PairCounts could_;  // for each pair (a, b), the number of groups that a leads and b could lead
 };
 
-// Returns how many voters the meta group should have. Normally that is the largest possible odd
-// number. If losing one zone or host would cost that many voters their majority, but a smaller
-// number of voters would keep it, the smaller number is returned.
+// Returns how many voters the meta group should have, normally the largest possible odd number. It
+// returns fewer if that lets a majority survive the loss of a zone or host. For example, with zones
+// of 3, 1 and 1 nodes, three voters survive the loss of any zone, but five do not.
 size_t count_meta_voters(const std::vector<Candidate>& nodes, uint32_t voters_max) {
   const auto survives = [&nodes](size_t voters) {
     const Domains domains(nodes, voters);
@@ -664,9 +665,10 @@ bool Domains::admits(std::span<const size_t> members, size_t node) const {
   return in_zone < in_zone_max_ && on_host < on_host_max_;
 }
 
-// Distributes the replicas top-down: first among the zones, then among the hosts of each zone, and
-// then among the nodes of each host. No zone or host gets more than its limit allows, which
-// guarantees that a placement with these quotas exists.
+// Returns each node's quota: the number of replicas that it should hold. Distributes the replicas
+// top-down: first among the zones, then among the hosts of each zone, and then among the nodes of
+// each host. No zone or host gets more than its limit allows, which guarantees that a placement
+// with these quotas exists.
 std::vector<uint32_t> Domains::shares(uint32_t groups, const std::vector<uint32_t>& held) const {
   const auto claim_of = [&](const Zone& hosts, size_t room) {
     Claim claim{.weight = 0, .cap = groups * static_cast<uint32_t>(room), .held = 0};

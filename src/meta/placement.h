@@ -86,7 +86,7 @@ struct Claim {
 
 class Domains {
  public:
-  // REQUIRES: 0 < replicas <= nodes.size().
+  // `replicas` is the number of replicas per group. REQUIRES: 0 < replicas <= nodes.size().
   Domains(const std::vector<Candidate>& nodes, size_t replicas);
 
   [[nodiscard]] size_t in_zone_max() const { return in_zone_max_; }

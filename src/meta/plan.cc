@@ -111,9 +111,8 @@ class Planner {
   }
 
   // Returns true if a node should be a learner but has not been added yet. The plan must then not
-  // report the group as finished, or the caller would stop checking it. The node would then never
-  // be added: to trigger another check it needs the cluster map, which it receives only after it
-  // has become a learner.
+  // report the group as finished, or the caller would stop checking it. The new node cannot trigger
+  // another check itself: for that it needs the cluster map, which it only receives as a learner.
   [[nodiscard]] bool awaits_learner() const {
     return std::any_of(group_.learners.begin(), group_.learners.end(),
                        [this](NodeId node) { return !votes(node) && !learns(node); });
@@ -145,8 +144,8 @@ class Planner {
       }
     }
     const std::vector<NodeId> going = choose_going(entering.size());
-    // Never exceed kReplicasMax voters. This only matters for a group of the maximum size whose
-    // leader is to be removed but has no successor yet.
+    // Never exceed kReplicasMax voters. Normally a voter leaves for each one that enters. But a
+    // leader cannot be removed until it has a successor, so a full group may have no room yet.
     const size_t room = limits::kReplicasMax - (view_.config.voters.size() - going.size());
     entering.resize(std::min(entering.size(), room));
     if (entering.empty() && going.empty()) {

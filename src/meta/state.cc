@@ -15,11 +15,12 @@ namespace {
 
 constexpr char kObjects = 'o';
 constexpr char kPrincipals = 'p';
-// The maximum number of items in one page of a listing. An object's options may be long, and the
-// answer has to fit into a frame.
+// The maximum number of items in one page of a listing. The settings of an object, such as a
+// keyspace, may be long, and the response must fit into a network frame.
 constexpr size_t kListMax = 100;
 
-// Returns the common key prefix of all objects, or all principals, of the given kind.
+// Returns the table key prefix for one kind of object (such as keyspaces) or one kind of principal
+// (users or tokens).
 template <class Kind>
 std::string prefix_of(char part, Kind kind) {
   return {part, static_cast<char>(kind)};
@@ -66,8 +67,8 @@ Status check_name(std::string_view name) {
 
 Status check_object(const CreateObject& command) {
   RETURN_IF_ERROR(check_name(command.name));
-  // Every service except kMeta may have named objects. That includes kNode, whose objects hold the
-  // settings that apply to all nodes.
+  // Every service except kMeta may have named objects, such as keyspaces. That includes kNode,
+  // whose objects hold the settings that apply to all nodes.
   if (command.kind == ServiceId::kMeta) {
     return Status(Code::kInvalidArgument, "this service has no named objects");
   }
@@ -115,9 +116,9 @@ bool is_valid_record(std::string_view key, std::string_view record) {
   return decode(record, principal) && key == key_of(kPrincipals, principal.kind, principal.name);
 }
 
-// Assigns an object's partitions to consecutive groups, starting at the group that owns the hash
-// slot of its name. So different objects start at different groups, and the partitions of one
-// object use as many groups as possible.
+// Assigns the partitions of an object, such as a keyspace, to consecutive groups, starting at the
+// group that owns the hash slot of its name. So different objects start at different groups, and
+// the partitions of one object use as many groups as possible.
 std::vector<GroupId> spread_partitions(const Map& map, std::string_view name, uint32_t count) {
   const auto groups = static_cast<uint32_t>(map.groups.size() - 1);
   const uint32_t home = map.group_of_slot(slot_of(name)).value() - 1;
@@ -298,8 +299,9 @@ bool State::is_in_use() const {
   return first.valid() && first.key().front() == kObjects;
 }
 
-// Copies the missing objects and users from a backup. An existing user keeps the current password,
-// so that the operator who runs the restore is not locked out.
+// Copies from a backup the users and objects (such as keyspaces) that this cluster lacks. An
+// existing user keeps the current password, so that the operator who runs the restore is not locked
+// out.
 void State::adopt(const State& restored, bool only_users) {
   for (auto at = restored.table_.first(); at.valid(); at.next()) {
     const bool is_object = at.key().front() == kObjects;

@@ -317,7 +317,8 @@ Answer Topology::apply(const SetNodeDead& command, Stamp at) {
   }
   node.dead = command.dead;
   node.changed_at = at;
-  // An evicted node was dead before this command, so it has just come back. Cancel its eviction.
+  // `evicted` means that the node is being drained because it was dead for too long. It has just
+  // come back, so cancel the drain.
   if (node.evicted) {
     set_state(node, NodeState::kActive, at);
   }
@@ -450,9 +451,10 @@ bool needs(const Group& group, NodeId node) {
   return group.id != kMetaGroup && contains(group.reported.members.learners, node);
 }
 
-// Eviction is refused if more than a third of the nodes are dead. That suggests a network failure
-// rather than broken machines, and copying their data would overload the remaining nodes. Nodes
-// that were already evicted count as dead members until their replicas have moved.
+// Evicting a dead node recreates its replicas on other nodes. That is refused if more than a third
+// of the nodes are dead. That suggests a network failure rather than broken machines, and copying
+// their data would overload the remaining nodes. Nodes that were already evicted count as dead
+// members until their replicas have moved.
 Status may_evict(const Map& map, NodeId id) {
   const Node* const node = map.node(id);
   if (node == nullptr || node->state != NodeState::kActive || !node->dead) {
@@ -719,10 +721,10 @@ Placed Topology::replan_data() {
   return placed;
 }
 
-// Merges a group's report into the map, and returns true if the map changed. The report with the
-// highest term determines the leader. The report with the highest configuration index determines
-// the members, whatever its term: a deposed leader may be the first to report a configuration that
-// was committed during its term.
+// Merges a report of a Raft group's actual leader and members into the cluster map, and returns
+// true if the map changed. The report with the highest term determines the leader. The report with
+// the highest configuration index determines the members, whatever its term: a deposed leader may
+// be the first to report a configuration that was committed during its term.
 bool Topology::merge_report(const GroupReport& report) {
   Reported& known = map_.group(report.group)->reported;
   const Reported& told = report.reported;

@@ -115,12 +115,13 @@ struct Members {
   }
 };
 
-// The last report of a group's leader. The term is zero if there has been no report yet.
+// Each group's leader reports its term and Raft membership to the meta group. This is the last such
+// report. The term is zero if there has been none yet.
 struct Reported {
   Term term;  // the term of the newest leader that has reported
   NodeId leader;
-  // The log index of the Raft configuration in `members`. A new report replaces `members` only if
-  // its configuration has a larger index.
+  // The log index of the Raft configuration in `members`. A new report from a leader replaces
+  // `members` only if its configuration has a larger index.
   Index config_index;
   Members members;
 
@@ -162,7 +163,8 @@ struct Settings {
   uint64_t cluster_id = 0;       // zero: not bootstrapped
   uint32_t replication = 3;      // a group has this many replicas, or as many as there are nodes
   uint32_t meta_voters_max = 5;  // further nodes are learners of the meta group
-  // Chosen at random by the founding node. Unlike cluster_id, it is unique to this cluster.
+  // Chosen at random by the founding node. It tells clusters apart even if they have the same
+  // cluster_id, which is a setting with a fixed default.
   uint64_t identity = 0;
   std::vector<std::string> leader_zones = {};  // preferred zones for leaders, best first
 

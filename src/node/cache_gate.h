@@ -36,7 +36,8 @@ class CacheGate {
   // calls for one `source` use the same payload, until passed() is called for that source.
   [[nodiscard]] virtual bool may_pass(EntrySource source, std::string_view payload,
                                       Instant now) = 0;
-  // Reports the index at which the entry was proposed, or an error if it will not be proposed.
+  // Tells the gate what happened to the entry that may_pass() was asked about: `index` is its log
+  // index, or an error if it will not be proposed.
   virtual void passed(EntrySource source, const Result<Index>& index) = 0;
   virtual void on_applied() = 0;
   // Returns true if may_pass() has blocked an entry since the last take_waiting(). The group should
@@ -48,8 +49,8 @@ class CacheGate {
   // `read.keeper`, whether it may cache the response, and for how long. `time` is the time of the
   // read.
   virtual void write_fill(const WaitingRead& read, Stamp time, std::string& answer) = 0;
-  // Called before `read` is forwarded to another replica. Marks its future response as not
-  // cacheable.
+  // Called if this replica cannot serve `read` and forwards it. The response will tell the
+  // requesting node not to cache the value.
   virtual void forbid_caching(WaitingRead& read) = 0;
   // Serves a request for an unlogged value: a cache entry that is not replicated and exists only in
   // the leader's memory. Returns false, and leaves the request unchanged, if caching is off.
@@ -70,7 +71,7 @@ class CacheGate {
 
   // ---- time -------------------------------------------------------------------------------------
   virtual void tick(Instant now) = 0;
-  // Returns true if the group needs tick() calls even while it is idle and sends no heartbeats.
+  // An idle group normally gets no ticks. Returns true if the cache protocol needs them anyway.
   [[nodiscard]] virtual bool wants_ticks() const = 0;
   // True if a log entry or a leadership transfer is waiting for the cache protocol. The group must
   // then get every tick, so that it notices at once when the wait is over.

@@ -135,7 +135,8 @@ void Caching::on_fetched(coherence::Holder::RequestId request, const Status& sta
     reader.mapped().done(said, found, origin);
   };
   const Instant now = ports_.now();
-  // The fetched response may be too old for these readers, so retry their reads.
+  // Concurrent misses share one request to the leader. Its response may be too old for readers that
+  // joined after it was sent, so retry their reads.
   for (const coherence::Holder::ReaderId id : filled.again) {
     if (readers_.at(id).deadline > now) {
       ask(id);
@@ -155,8 +156,9 @@ void Caching::on_fetched(coherence::Holder::RequestId request, const Status& sta
 coherence::Fill Caching::fill(GroupId group, const coherence::Keepable& answer, NodeId reader) {
   const Instant now = ports_.now();
   coherence::Fill fill;
-  // Grant `reader` a cache lease first, and only then record that `reader` caches the response. A
-  // new lease may change the reader's session number, and the response must carry the new number.
+  // A cached response is valid only within the lease session whose number it carries. Granting a
+  // lease may start a new session, so do that first, before recording that `reader` caches the
+  // response.
   if (!home_.is_leased(reader, now)) {
     const std::optional<coherence::Grant> grant = home_.renew(reader, {}, now, ports_);
     fill.lease = grant.has_value() ? grant->lease : Duration();

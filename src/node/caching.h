@@ -10,7 +10,7 @@
 //                                                              |
 //   done <-- Holder <------------- Fill header + response <----+
 //
-// A group's leader asks the Home to invalidate cached copies before it proposes a write
+// A group's leader asks its Home to invalidate cached copies before it proposes a write
 // (cache_gate.h). The cache can also hold values that are not replicated ("unlogged"). These exist
 // only in the memory of their group's leader (home_calls.h).
 #pragma once
@@ -113,7 +113,8 @@ class Caching final : public coherence::Front {
     state::Done done;
   };
 
-  // True if reads bypass the cache: caching is off, or this node leads the group.
+  // True if reads bypass the cache: caching is off, or this node leads the group and can read its
+  // state machine directly.
   [[nodiscard]] bool reads_state(GroupId group) const {
     return !settings_.is_on || (settings_.exclusion == nullptr && ports_.leads(group));
   }

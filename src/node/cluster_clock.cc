@@ -14,10 +14,10 @@ bool is_far(Duration off) {
   return off > ClusterClock::kAgreed || off < Duration() - ClusterClock::kAgreed;
 }
 
-// The estimate of a peer's clock is lowered only after this many lower readings in a row, because a
-// single low reading may just be a delayed heartbeat. The cost is that a clock that was really set
-// back is noticed only after 0.5 to 1 s. Meanwhile the nodes may disagree about the correct time,
-// and their cluster times can drift apart by up to 1/8 of that delay.
+// Heartbeats carry the sender's clock reading, and a delayed heartbeat makes that clock seem
+// behind. So the estimate of a peer's clock is lowered only after this many lower readings in a
+// row. A clock that was really set back is thus noticed after 0.5 to 1 s. Meanwhile the nodes'
+// cluster times can drift apart by up to 1/8 of that delay, the maximum rate of correction.
 constexpr int kEnough = 10;
 
 // Clock errors are corrected gradually. All nodes should do so at the same pace, so that the time
@@ -56,9 +56,9 @@ void ClusterClock::on_reading(NodeId peer, std::string_view bytes, Instant now) 
     return;
   }
   machines_[peer].add(offset_of(machine, now));
-  // Adopt the peer's cluster time in one jump, unless this node has already timestamped a log
-  // entry. Once this node has chosen an initial cluster time (settled_), only forward jumps are
-  // allowed.
+  // A node that has not yet timestamped a log entry need not correct its time gradually, so it
+  // jumps to the peer's cluster time. Once it has an initial time (settled_), it only jumps
+  // forward.
   if (!is_relied_on_ && time > Stamp()) {
     const Duration off = time - wall_at(now);
     if (settled_ ? off > kAgreed : is_far(off)) {
@@ -96,8 +96,9 @@ Duration ClusterClock::offset_of(Stamp wall, Instant now) const {
   return Duration::micros(wall.micros()) - Duration::nanos(now.nanos());
 }
 
-// With an even number of clocks, the lower median is used: a key that expires a little late does
-// less harm than one that expires early.
+// Returns the offset from this node's system clock to the median of all known system clocks, or
+// zero if the offset is small. With an even number of clocks, the lower median is used: a key that
+// expires a little late does less harm than one that expires early.
 Duration ClusterClock::correction() const {
   const Duration own = offset_of(machine_.wall(), machine_.now());
   std::vector<Duration> off = {Duration()};

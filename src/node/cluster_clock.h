@@ -45,7 +45,8 @@ class ClusterClock final : public env::Clock {
   [[nodiscard]] Stamp wall() const override { return steady_.wall(); }
   // Like wall(), but saves a clock read if the caller has just called now().
   [[nodiscard]] Stamp wall_at(Instant now) const { return steady_.wall_at(now); }
-  // Returns how far the system clock is ahead of wall(). The value is reported to the operator.
+  // Returns how far this machine's system clock is ahead of the cluster time. The value is reported
+  // to the operator.
   [[nodiscard]] Duration behind() const { return steady_.behind(); }
   // True if wall() differs from the median of the system clocks by more than kSkewMax.
   [[nodiscard]] bool is_skewed() const;
@@ -59,12 +60,13 @@ class ClusterClock final : public env::Clock {
     is_relied_on_ = true;
   }
 
-  // Returns the cluster time minus the monotonic time, or nothing if the node has no cluster time
-  // yet.
+  // Returns the offset to save for a restart: the cluster time minus the monotonic time. Returns
+  // nothing if the node has no cluster time yet.
   [[nodiscard]] std::optional<Duration> kept() const {
     return settled_ ? std::optional(steady_.offset()) : std::nullopt;
   }
-  // Restores the offset that an earlier process saved. Must be called before wall().
+  // Continues the cluster time after a restart, from the saved result of kept(). Must be called
+  // before wall().
   void go_on(Duration kept) {
     settled_ = true;
     steady_.leap(kept - steady_.offset());

@@ -8,8 +8,8 @@ namespace {
 
 constexpr uint32_t kCrashesToHalt = 2;
 
-// The crash record of the active CrashGuard::Scope. It is a thread-local variable because it cannot
-// be passed to a signal handler as an argument.
+// The record in which the signal handler notes a crash while an entry is being applied (see
+// CrashGuard::Scope). It is thread-local because a signal handler cannot be given arguments.
 thread_local CrashFile::Record* volatile record_in_scope = nullptr;
 thread_local volatile uint64_t index_in_scope = 0;
 
@@ -19,8 +19,9 @@ CrashFile::Record* crash_record_of(GroupId id, CrashFile* file) {
 
 }  // namespace
 
-// The file is memory-mapped. Unused records are left untouched, so that their pages stay clean and
-// the kernel need not write them to disk.
+// Counts a crash for each log entry that the previous process was applying when it died. The file
+// is memory-mapped. Unused records are left untouched, so that their pages stay clean and the
+// kernel need not write them to disk.
 void CrashFile::on_start(uint64_t current_boot) {
   for (Record& record : groups) {
     if (record.running == 0 && record.suspect == 0) {
@@ -64,9 +65,10 @@ void CrashGuard::on_fatal_signal() {
 CrashGuard::CrashGuard(GroupId id, Context& context, Index last)
     : id_(id), context_(context), record_(crash_record_of(id, context.options.crash_file)) {
   if (record_ != nullptr) {
-    // Watch for crashes while the recovered log is replayed, and at least up to the entry suspected
-    // of the last crash. That entry may lie beyond the end of the log, because a follower can apply
-    // an entry before it is durable.
+    // SIGKILL runs no signal handler, so during log replay each entry is noted in the crash file
+    // before it is applied. Continue that at least up to the entry suspected of the last crash.
+    // That entry may lie beyond the end of the log, because a follower can apply an entry before it
+    // is durable.
     watched_until_ = std::max(last, Index(record_->suspect));
   }
   for (const CommandId& skipped : context.options.skipped) {

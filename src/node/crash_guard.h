@@ -13,9 +13,9 @@
 //   3         It halts. A clean restart of the process allows one more attempt.
 //
 // The CrashFile is memory-mapped, and writing to it may block on the disk. So normally nothing is
-// recorded until a crash, when the signal handler records the current entry. Two kinds of entries
-// are recorded without waiting for a signal: those that were already in the log when the process
-// started, and those that have been running for kLongEntry.
+// recorded until a crash, when the signal handler records the current entry. But SIGKILL runs no
+// handler, so two kinds of entries are recorded in advance: those that were already in the log when
+// the process started, and those that have been running for kLongEntry.
 #pragma once
 
 #include <array>
@@ -83,7 +83,8 @@ class CrashGuard {
   [[nodiscard]] bool must_halt(Index index) const;
   // True if the operator has asked to skip this command (Options::skipped).
   [[nodiscard]] bool skips(Index index, uint32_t command) const;
-  // True if the entry must be applied one command at a time.
+  // True if the entry must be applied one command at a time, either to find out which command
+  // crashes the node, or to leave out a command that the operator wants skipped.
   [[nodiscard]] bool must_step(Index index) const;
   void record(Index index, uint32_t command);
 
@@ -94,7 +95,8 @@ class CrashGuard {
       end_entry();
     }
   }
-  // Called if the current entry is abandoned, for example because a snapshot replaces the state.
+  // Removes the crash file's record that an entry is being applied. Called if that entry is
+  // abandoned, for example because a snapshot replaces the state.
   void stop_recording();
 
   // ---- the halt ---------------------------------------------------------------------------------

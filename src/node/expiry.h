@@ -41,7 +41,8 @@ class Expiry {
   void proposed(const Result<Index>& index) { index_ = index.ok() ? *index : Index(); }
 
   // ---- events of the replica --------------------------------------------------------------------
-  // Called after each entry that has been applied completely.
+  // Called after each completely applied entry, to detect that the expiry command is no longer in
+  // flight.
   void on_entry() {
     if (index_ <= state_.applied()) {
       index_ = Index();
@@ -65,7 +66,8 @@ class Expiry {
   }
   // Renews the leases listed in a client's heartbeat. REQUIRES: !must_beats_wait().
   void hear(const WaitingRead& beat, Instant now);
-  // Queues a client heartbeat that must wait (see must_beats_wait()), or rejects it if the queue is
+  // A client's heartbeat must wait while an expiry command is pending, because that command may end
+  // its lease (see must_beats_wait()). This queues the heartbeat, or rejects it if the queue is
   // full.
   void keep(WaitingRead beat);
   [[nodiscard]] std::vector<WaitingRead> take_beats() { return std::exchange(beats_, {}); }
@@ -77,7 +79,8 @@ class Expiry {
   [[nodiscard]] bool is_due(Instant now) const {
     return has_next() && may_check(now) && next_ <= state_.time_at(now);
   }
-  // Like is_due(), but also true if the state machine has changed since the last check.
+  // True if the leader should look for expired data now: either the next deadline has passed, or
+  // the state machine has changed, so that the next deadline is unknown.
   [[nodiscard]] bool wants_check(Instant now) const {
     return is_known_ ? is_due(now) : may_check(now);
   }

@@ -33,6 +33,7 @@ constexpr size_t kGuardBytes = 64 * 1024;
 constexpr size_t kIdleFibersMax = 4;
 
 // The exceptions that a thread is handling, as the Itanium C++ ABI defines them (section 2.2.2).
+// Fibers share a thread, so this state is swapped when they switch.
 struct Exceptions {
   void* caught = nullptr;
   unsigned int uncaught = 0;

@@ -25,16 +25,16 @@ constexpr uint8_t kQuestion = 4;
 constexpr uint8_t kWantsNotification = 0x80;  // a flag in the request's consistency byte
 constexpr Duration kRetryPause = Duration::millis(20);
 constexpr uint32_t kImmediateRetries = 3;
-// How long a retry queue waits for a response after it learns that it sent its first command to a
-// node that is not the leader. The timeout can be short: such a node rejects a command at once, so
-// silence means that a message was lost.
+// To find a group's leader, the first queued command is sent alone while the others wait. They wait
+// only this long if its target turns out not to be the leader. Such a node rejects a command at
+// once, so silence means that a message was lost.
 constexpr Duration kStrayTimeout = Duration::millis(50);
 
 const Status kPassed(Code::kUnavailable,
                      "not applied: the leader changed, and later commands have overtaken this one");
 
-// Returns how long a group's retry queue waits for the response to its first command before it
-// sends the next command. The timeout is long enough for an election and a replication round.
+// To find a group's leader, the first queued command is sent alone, as a probe. Returns how long to
+// wait for its response before trying the next command: enough for an election and a commit.
 Duration probe_timeout(const ForwardRoutes& routes) {
   return Duration::millis(600) + routes.round_trip() * 6;
 }
@@ -481,8 +481,8 @@ void Forwarder::maintain_line(GroupId group, Instant now) {
   in_lines_ += waiting.size();
   line.waiting.insert(line.waiting.begin(), std::make_move_iterator(waiting.begin()),
                       std::make_move_iterator(waiting.end()));
-  // The command that was sent first (the probe) has had no response in time, and others are
-  // waiting. Stop waiting for it, and send the next command.
+  // One command (the probe) was sent ahead to find the leader, and the others wait so that they
+  // stay in order. If the probe gets no response in time, give it up and send the next command.
   if (line.probe != 0 && !line.waiting.empty() &&
       now - line.probed_at >= retry_timeout(group, line)) {
     passed_.insert(std::exchange(line.probe, 0));
@@ -569,7 +569,7 @@ void Repeater::send(uint32_t number) {
   request.sequence = state::SlotUse{number, slot.generation, request.in_doubt}.sequence();
   const NodeId leader = routes_.leader_of(request.group);
   const uint64_t attempt = slot.attempt = ++attempts_;
-  // A late response to an abandoned attempt must be ignored: the slot may have been reused.
+  // Ignore a late response to an abandoned attempt: slots_[number] may hold another command by now.
   auto counts = [this, alive = alive_, number, attempt] {
     return *alive && slots_[number].attempt == attempt;
   };

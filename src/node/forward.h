@@ -27,10 +27,10 @@
 //
 // If the link breaks after a command was sent, the command is in doubt: it may have been applied.
 // Without an idempotency key it fails with kUnknownOutcome. With a key it is sent again, because
-// the group deduplicates it. The retry tells the group how old the command is at most. If the retry
-// is rejected, the first attempt may still have been applied, so the caller gets kUnknownOutcome
-// and not the rejection. A command that carries a node's session id is retried only by that node
-// (see Repeater).
+// the group deduplicates it. Groups remember keys only for a limited time, so the retry carries the
+// command's age. If the retry is rejected, the first attempt may still have been applied, so the
+// caller gets kUnknownOutcome and not the rejection. A command that carries a node's session id is
+// retried only by that node (see Repeater).
 #pragma once
 
 #include <cstdint>
@@ -111,8 +111,8 @@ struct ForwardAnswer {
 // Encodes a request that is addressed to a node itself and not to one of its groups; see
 // Requests::ask().
 [[nodiscard]] std::string encode_question(std::string_view question);
-// Reverses encode_question(). Returns nullopt if the bytes are malformed or hold a request for a
-// group.
+// Decodes a request that is addressed to the node itself. Returns nullopt if the bytes are
+// malformed, or if the request is addressed to a group.
 [[nodiscard]] std::optional<std::string_view> decode_question(std::string_view bytes);
 
 // The interface through which Forwarder and Repeater call back into the local node.
@@ -132,7 +132,8 @@ class ForwardRoutes {
   [[nodiscard]] virtual NodeId leader_of(GroupId group) = 0;
   [[nodiscard]] virtual bool peer_alive(NodeId) const { return true; }
   [[nodiscard]] virtual Duration round_trip() const { return {}; }
-  // A live node with a replica of the group that is much nearer than the leader, or zero.
+  // Returns a live node that has a replica of the group and a much shorter round trip from here
+  // than the leader. Returns zero if there is no such node.
   [[nodiscard]] virtual NodeId nearer_holder_of(GroupId) { return {}; }
   // The nodes with a replica of the group. Used when no leader is known.
   [[nodiscard]] virtual std::vector<NodeId> holders_of(GroupId group) = 0;
@@ -172,9 +173,9 @@ class Forwarder {
   Forwarder& operator=(const Forwarder&) = delete;
 
   void start(std::unique_ptr<Forwarded> request);
-  // Queues a command for a retry. This node accepted the command as the leader, but the command is
-  // not in any Raft log. It will be sent before the group's later commands. With `first`, the
-  // command is put at the head of the queue, and sending waits for go_on() or the next tick.
+  // Queues a command that this node accepted as the leader but can no longer commit. The command is
+  // in no Raft log, so a retry is safe. It will be sent before the group's later commands. With
+  // `first`, it is put at the head of the queue, and sending waits for go_on() or the next tick.
   // Without `first`, it is appended, and sending may start at once.
   void take_back(std::unique_ptr<Forwarded> request, bool first);
   // Resumes sending the group's queued commands. A former leader calls this once it knows whether
@@ -194,8 +195,9 @@ class Forwarder {
 
  private:
   using Requests = std::deque<std::unique_ptr<Forwarded>>;
-  // The queue of one group's commands that wait for a retry. Its first command is sent alone, as a
-  // "probe", and the others follow when a leader has accepted it.
+  // The queue of one group's commands that wait for a retry. The first command is sent alone, as a
+  // "probe" that finds the leader. The others wait until a leader has accepted it, so that they
+  // cannot overtake it.
   struct Line {
     Requests waiting;
     uint64_t probe = 0;  // the id of the probe in flight, or zero
@@ -224,8 +226,8 @@ class Forwarder {
   // After this timeout, the next queued command becomes the probe.
   [[nodiscard]] Duration retry_timeout(GroupId group, const Line& line);
   [[nodiscard]] bool is_probe(const Forwarded& request) const;
-  // If `request` is its group's current probe (see Line), records that no probe is in flight any
-  // more, and returns true.
+  // Returns true if `request` is its group's probe, the command that was sent alone to find the
+  // leader. In that case, also records that no probe is in flight any more.
   [[nodiscard]] bool end_probe(const Forwarded& request);
   void end(Forwarded& request, const Status& status);
 
@@ -259,7 +261,8 @@ class Forwarder {
 // Forwarder, has no queue. A command fails with kUnknownOutcome
 //   - if it is in doubt at its deadline;
 //   - if it was applied, but the leader caught up by snapshot and does not have the result;
-//   - if two leaders died while executing it speculatively (the command may be the cause).
+//   - if two leaders died while executing it before replication, as they do with a Lua script.
+//     The command may have caused the crashes.
 
 class Repeater {
  public:
@@ -302,8 +305,8 @@ class Repeater {
   void send(uint32_t number);
   void on_reply(uint32_t number, const Status& status, std::string_view bytes);
   void on_answer(uint32_t number, const ForwardAnswer& answer);
-  // Stops waiting for the current attempt of the command in slot `number`, and records that the
-  // command may have been applied.
+  // Stops waiting for a response to the command in slots_[number], and records that the command may
+  // have been applied.
   void doubt(uint32_t number, bool is_target_lost);
   void refuse(uint32_t number, const Status& status);
   void end(uint32_t number, const ForwardAnswer& answer);
@@ -314,8 +317,9 @@ class Repeater {
   const Self self_;
   Targets targets_;
   std::vector<Slot> slots_;
-  // Indexes of free slots. The most recently freed slot is reused first. That keeps the number of
-  // slots small, which matters because the groups store deduplication state for each slot.
+  // Each command in flight occupies a numbered slot, and groups store deduplication state for each
+  // slot (state/slots.h). These are the free slots. The most recently freed one is reused first,
+  // which keeps the number of slots small.
   std::vector<uint32_t> free_;
   uint64_t attempts_ = 0;
   Instant next_check_at_;

@@ -63,9 +63,9 @@ std::string Founding::stage() const {
   return bytes;
 }
 
-// Returns true if the groups that this node created at bootstrap are durable. The node must not
-// announce the stage "founded" earlier, because a restart would lose those groups. A node without
-// replicas has nothing to make durable.
+// Returns true if the groups that this node created at bootstrap are durable. Only then may it tell
+// its peers that it has them (the stage "founded"), because a restart could otherwise lose them. A
+// node without replicas has nothing to make durable.
 bool Founding::has_founded() const {
   return !is_pending_ && (storage_.identity().established || !site_.has_replicas());
 }

@@ -59,14 +59,15 @@ class Founding {
     ~Site() = default;
   };
 
-  // `resized` is called when this node has adopted the numbers of groups and partitions from other
-  // nodes.
+  // All nodes must use the same numbers of groups and partitions. `resized` is called when this
+  // node has changed its own numbers to match those of the others.
   Founding(const Options& options, Storage& storage, Site& site, UniqueFunction<void()> resized)
       : options_(options), storage_(storage), site_(site), resized_(std::move(resized)) {}
 
   // Starts the bootstrap. Called at startup if the data directory does not yet belong to a running
   // cluster (see Identity::established). `groups_unknown` means that log damage may have erased
-  // whole groups. A sole founder then fails, because no peer can tell it what is missing.
+  // whole groups. The call then fails if this is the cluster's only initial node, because no peer
+  // can tell it what is missing.
   [[nodiscard]] Status begin(bool groups_unknown, Instant now);
   // Handles the bootstrap progress that the node `from` has reported, as encoded by its stage().
   void on_stage(NodeId from, std::string_view bytes);
@@ -76,16 +77,16 @@ class Founding {
 
   // Encodes this node's progress in bootstrapping the cluster, to be sent with its heartbeats.
   [[nodiscard]] std::string stage() const;
-  // True while the node waits for the other founders. It has no groups until then.
+  // True while this node has no groups, because it waits for the cluster's other initial nodes.
   [[nodiscard]] bool is_pending() const { return is_pending_; }
   [[nodiscard]] bool has_lived() const { return has_lived_; }
-  // True until all founders of a new cluster have created their groups. The local replicas must not
-  // vote, campaign or serve until then.
+  // True until all initial nodes (founders) of a new cluster have created their groups. The local
+  // replicas must not vote, campaign or serve until then.
   [[nodiscard]] bool awaits_founders() const { return !has_lived_ && options_.initial.size() > 1; }
-  // The founders that this node still waits for.
+  // The cluster's initial nodes that this node still waits for during the bootstrap.
   [[nodiscard]] std::vector<NodeId> awaited() const;
   // Returns the meta group's first command, which records the initial nodes and settings. Returns
-  // nothing if this node is not one of the founders.
+  // nothing if this node is not one of those initial nodes.
   [[nodiscard]] std::optional<meta::Bootstrap> first_map() const;
 
  private:
@@ -105,8 +106,9 @@ class Founding {
   bool is_pending_ = false;     // this node waits for the other founders and has no groups yet
   bool size_is_final_ = false;  // a node that already has groups has reported how many there are
   bool has_lived_ = false;      // the replicas here may have taken part in elections
-  // The time at which a sole founder creates its cluster, unless a node of an existing cluster
-  // contacts it first.
+  // If this is a cluster's only initial node (founder), an empty directory may mean a new cluster
+  // or lost data. So the node creates a cluster only at this time, and only if no node of an
+  // existing cluster has contacted it by then.
   std::optional<Instant> founds_alone_at_;
 };
 

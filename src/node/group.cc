@@ -29,7 +29,7 @@ constexpr size_t kEntryCost = 512;
 // compared with the work of applying it.
 constexpr size_t kPayloadAheadBytes = 128;
 
-// Returns an empty command if the entry has none at this position.
+// Returns the command at this position of the entry's batch, or an empty command if there is none.
 state::BatchCommand command_at(const raft::Entry& entry, uint32_t position) {
   state::BatchReader reader(entry.payload.view());
   state::BatchCommand command;
@@ -62,8 +62,8 @@ Group::Group(GroupId id, uint64_t birth, const raft::Options& options, ReplicaSt
       sender_({context_, storage_, {turns_, *this}, log_, state_}, taker_),
       installer_({context_, storage_, {turns_, *this}, log_, state_}, taker_, *this) {}
 
-// Abort a paused command first: it holds references to its log entry and to the Speculation, which
-// are destroyed with the group's members.
+// A long command may be paused halfway. Abort it first, because it holds references to its log
+// entry and to the Speculation, which are destroyed with the group's members.
 Group::~Group() { state_.stop(); }
 
 // ---- inputs -------------------------------------------------------------------------------------
@@ -244,9 +244,9 @@ Instant Group::next_tick(Instant now) const {
   return leads() ? std::min(next, expiry_.next_check(now, kTickEvery)) : next;
 }
 
-// Returns true if the group is active or has background work. That work includes recovery from an
-// unreadable WAL entry (bytes_of() returns UINT64_MAX): a tick starts a snapshot, which makes the
-// entry unnecessary.
+// Returns true if the group needs periodic ticks, because it is active or has background work. For
+// example, if a WAL entry is unreadable (bytes_of() returns UINT64_MAX), a tick starts a snapshot,
+// which makes that entry unnecessary.
 bool Group::wants_ticks() const {
   return !raft().quiet() || pending() != 0 || (leads() && expiry_.has_next()) ||
          gate_->wants_ticks() || taker_.is_requested() || taker_.is_behind() ||
@@ -390,8 +390,8 @@ void Group::fetch_ahead(int step) {
   if (step == 1) {
     return raft().prefetch();
   }
-  // Step kFetchToApply prefetches the next raft::Entry to apply, but does not read it, which would
-  // stall on a cache miss. Later steps find the entry in the CPU cache and read its payload.
+  // Each step follows the pointers that the previous step has brought into the CPU cache. So step
+  // kFetchToApply only prefetches the next entry to apply, and later steps read its payload.
   const raft::Entry* const entry = raft().entry_at(applied().next());
   std::string_view payload;
   if (step == kFetchToApply) {

@@ -95,7 +95,7 @@ class StateCheck {
   enum class Verdict : uint8_t { kEqual, kOtherHistory, kMismatch };
 
   // `recovered` is the commit index that the replica found on disk at startup. The log of any later
-  // leader must be at least that long.
+  // leader must be at least that long; expect() uses this to detect lost entries.
   explicit StateCheck(Index recovered) : recovered_(recovered) {}
 
   // ---- leader -----------------------------------------------------------------------------------
@@ -170,8 +170,8 @@ class Group final : public Ticked, private SnapshotInstaller::Owner {
   void on_persisted(const raft::PersistPoint& point, std::span<const raft::Message> after,
                     Instant now);
   void query(WaitingRead read, state::ReadMode mode);
-  // Handles a client's heartbeat: renews the leases listed in it, and answers it like a
-  // linearizable query. REQUIRES: leads().
+  // Clients send heartbeats to keep their leases alive, such as that of a lock owner. This renews
+  // the leases listed in a heartbeat, and answers it like a linearizable query. REQUIRES: leads().
   void heartbeat(WaitingRead beat);
   [[nodiscard]] Status propose_config(const raft::ConfigChange& change);
   // Both functions transfer the leadership. transfer() first saves the unsaved values of write-back
@@ -187,8 +187,8 @@ class Group final : public Ticked, private SnapshotInstaller::Owner {
   // Stops applying the log and serving requests; see GroupState::is_halted(). `why` is a message
   // for the operator.
   void halt(const std::string& why);
-  // Resumes a replica that has halted because an entry crashed the node, if its automatic retry is
-  // due. Returns true if the replica was resumed.
+  // A replica halts at a log entry that has crashed the node, to avoid a crash loop. This resumes
+  // the replica if its automatic retry is due, and returns true if it did.
   [[nodiscard]] bool retry_after_crashes(Instant now);
   // Takes a snapshot soon, so that the log before it can be dropped.
   void request_snapshot();
@@ -220,9 +220,9 @@ class Group final : public Ticked, private SnapshotInstaller::Owner {
   // Returns true if apply_committed() may be postponed to the next iteration of the event loop, in
   // favour of work that other nodes wait for. It returns true at most twice in a row.
   [[nodiscard]] bool may_settle_later();
-  // fetch_ahead() prefetches the memory that work() and apply_committed() will use. It is called
-  // with the steps 0 to 6, with other work in between, so that each step can follow pointers that
-  // the previous one has fetched.
+  // fetch_ahead() prefetches the memory that work() and apply_committed() will use. That memory is
+  // reached through chains of pointers, and a pointer must be fetched before its target can be. So
+  // the function is called with the steps 0 to 6, with other work in between.
   static constexpr int kFetchSteps = 7;
   static constexpr int kFetchToApply = 2;  // the first step that prefetches for apply_committed()
   void fetch_ahead(int step);

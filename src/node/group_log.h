@@ -46,8 +46,8 @@ class GroupLog {
   // ---- writing ----------------------------------------------------------------------------------
   // Appends a batch of commands as the leader, and returns its index.
   [[nodiscard]] Result<Index> propose(Buffer payload, Stamp at, Instant now);
-  // Handles an append on a follower without building a Ready. Returns false if that fast path does
-  // not apply; the caller must then pass the append to Raft as an ordinary message.
+  // A follower's fast path for an append, which bypasses Raft's batch of I/O requests (Ready).
+  // Returns false if it does not apply; the caller must then pass the append to Raft as usual.
   [[nodiscard]] bool accept(const raft::SingleAppend& append, NodeId from, Instant now);
   // Performs the I/O that Raft requests in `ready`: sends the messages, and appends the log entries
   // and Raft's persistent state to the WAL.
@@ -71,10 +71,11 @@ class GroupLog {
   }
   // Reads entry `next` and some committed entries after it from the WAL. Returns null on failure.
   [[nodiscard]] const raft::Entry* read_back(Index next, Instant now);
-  // Returns a copy of an entry that find() or read_back() returned, and removes it from the
-  // read-ahead buffer. The copy shares the payload, and keeps it alive if the log changes.
+  // Returns a copy of an entry that find() or read_back() returned, and removes the entry from
+  // read_back()'s buffer. The copy shares the payload, and keeps it alive if the log changes.
   [[nodiscard]] raft::Entry extract_entry(const raft::Entry& entry);
-  // Stores an entry that is only partly applied, so that find() returns it again.
+  // Applying an entry may be interrupted so that other groups can run. This stores such an entry,
+  // so that find() returns it again.
   void put_back(raft::Entry entry) { replay_.push_back(std::move(entry)); }
   void drop_replay() { replay_.clear(); }
 

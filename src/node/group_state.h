@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// GroupState: the state machine of one replica, its applied index, and whether it may be read. Its
-// methods use these terms:
+// GroupState: the state machine of one replica, its applied index, and whether it may be read. Long
+// work, such as a script, can pause midway to yield to the event loop. That includes a speculation,
+// in which the leader executes a script before logging it. The methods use these terms:
 //
 //   whole               the machine is usable: it is neither halted nor being rebuilt
 //   between entries     it is exactly at applied(); otherwise part of the next entry is applied
@@ -58,9 +59,9 @@ class GroupTime {
 // Slices: the time slice that a group's state machine gets in one iteration of the event loop.
 //
 // Short commands run on the loop's stack, and a slice can only end between two of them. A long
-// command or a speculative execution runs on a fiber, so that its maybe_yield() can return to the
-// loop when the slice is over. The next slice resumes it. A group has at most one such paused job
-// at a time.
+// command or a speculative execution (of a script, before it is logged) runs on a fiber, so that
+// its maybe_yield() can return to the loop when the slice is over. The next slice resumes it. A
+// group has at most one such paused job at a time.
 class Slices final : public state::Pace, private state::Yielder, private Fiber::Job {
  public:
   static constexpr Duration kLength = Duration::millis(3);
@@ -73,10 +74,11 @@ class Slices final : public state::Pace, private state::Yielder, private Fiber::
   }
   bool may_go_on() override { return !is_stepping_ && has_time(); }
   // While this is set, the time slice ends after each command, so commands are applied one by one.
+  // The crash guard (crash_guard.h) uses this to find out which command crashes the node.
   void set_stepping(bool is_stepping) { is_stepping_ = is_stepping; }
-  // Starts or resumes `work`. Returns true if the work has finished, and false if it has paused.
-  // Work that finishes after a pause also ends the current time slice, so that waiting reads are
-  // served before the next long command starts.
+  // Starts or resumes `work`. Returns true if the work has finished, and false if it has paused
+  // because the time slice is over. Work that finishes after a pause also ends the current time
+  // slice, so that waiting reads are served before the next long command starts.
   bool carry_out(state::LongWork& work) override;
   // Aborts paused work, if there is any. The work is resumed, and each of its calls to
   // maybe_yield() returns false, which tells it to give up.
@@ -150,7 +152,8 @@ class GroupState {
     stamp_ = at.stamp;
     learn_time(now);
   }
-  // Aborts a paused command or speculation. The machine is unusable until it is restored.
+  // Aborts a long command or speculative execution that has yielded midway. The state machine is
+  // then unusable until it is restored.
   void stop() {
     slices_.stop();
     in_entry_ = 0;

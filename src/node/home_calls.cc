@@ -203,10 +203,9 @@ bool HomeCalls::try_change(GroupId id, Waiting& waiting, Instant now) {
   const HomeRequest& request = waiting.request;
   const Stamp wall = ports_.wall();
   const HomeStore::Readiness readiness = store_.check(id, request, wall);
-  // Delay a write-back ("dirty") value until the cache lease duration is in the Raft log, which
-  // may_be_kept() checks. Such a value exists only on this node until it is saved. After a leader
-  // change, the new leader waits for the logged duration before it serves the key, and this gives
-  // the old leader time to save the value.
+  // A write-back ("dirty") value exists only on this node until it is saved. To give this node time
+  // to save it, a new leader waits for the cache lease duration that it finds in the Raft log. So
+  // delay such a write until that duration is logged, which may_be_kept() checks.
   if (readiness == HomeStore::Readiness::kBusy || (request.is_dirty() && !ports_.may_be_kept(id))) {
     return false;
   }

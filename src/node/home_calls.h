@@ -45,11 +45,13 @@ struct HomeCall {
   state::Done done;
 };
 
-// The interface through which the class Caching calls its node. NodeCache and tests implement it.
+// The interface through which Caching (this node's part of the cache protocol, caching.h) calls its
+// node. NodeCache and tests implement it.
 class CachingPorts : public coherence::Leadership {
  public:
   virtual void send(NodeId peer, const coherence::Message& message) = 0;
-  // Sends a query to the group's leader. The response starts with a coherence::Fill.
+  // Sends a cacheable read to the group's leader. The response starts with a header
+  // (coherence::Fill) that says whether, and for how long, it may be cached.
   virtual void fetch(const state::Query& query, state::Done done) = 0;
   // Forwards a write of an unreplicated cache value to the leader. The write bypasses the Raft log.
   virtual void change(const state::Query& request, state::Done done) = 0;
@@ -57,10 +59,10 @@ class CachingPorts : public coherence::Leadership {
   // This function retries such entries of the group.
   virtual void go_on(GroupId group) = 0;
   [[nodiscard]] virtual bool leads(GroupId group) const = 0;
-  // Earlier leaders may have granted cache leases. knows_earlier_leaders() returns true once this
-  // node knows the expiry time of those leases.
-  // may_be_kept() returns true if other nodes may cache the group's responses.
-  // REQUIRES, for both: this node leads the group under a valid lease.
+  // A leader grants leases that let other nodes serve its responses from their caches, and these
+  // can outlast its leadership. knows_earlier_leaders() returns true once this node knows when the
+  // cache leases of earlier leaders expire. may_be_kept() returns true if other nodes may cache the
+  // group's responses. REQUIRES, for both: this node leads the group under a valid leader lease.
   [[nodiscard]] virtual bool knows_earlier_leaders(GroupId group) = 0;
   [[nodiscard]] virtual bool may_be_kept(GroupId group) = 0;
   // Returns where the values of a cache region are stored, according to the group's applied state.
@@ -82,9 +84,9 @@ class HomeCalls {
   void submit(HomeCall call);
   void advance(GroupId group);
   void advance_all();
-  // Drops the group's unreplicated values after a change of leadership, and returns the waiting
-  // requests for resubmission. `term` is the term in which this node now leads, or zero if it does
-  // not lead.
+  // Called after a change of leadership. Drops the group's unreplicated cache values, which only a
+  // leader holds, and returns the waiting requests for resubmission. `term` is the term in which
+  // this node now leads, or zero if it does not lead.
   [[nodiscard]] std::vector<HomeCall> restart(GroupId group, Term term);
   [[nodiscard]] bool empty() const { return count_ == 0; }
   [[nodiscard]] coherence::HomeStore& store() { return store_; }
@@ -109,8 +111,9 @@ class HomeCalls {
   enum class Step : uint8_t { kWaits, kServed, kChanged };
 
   [[nodiscard]] bool may_serve(GroupId id, Group& group, Instant now);
-  // Scans the group's queue once, serves the requests that are ready, and moves them to `finished`.
-  // Returns true if a request has changed a cache value, which may unblock the remaining requests.
+  // Scans the group's waiting requests once, serves those that are ready, and moves them to
+  // `finished`. Returns true if a request has changed a cache value, which may unblock the
+  // remaining requests.
   [[nodiscard]] bool pass(GroupId id, Group& group, Queue& finished);
   [[nodiscard]] bool begin(GroupId id, Group& group, Queue& finished);
   // Serves one request if possible, and moves it to `finished`. `is_blocked` is true if an earlier

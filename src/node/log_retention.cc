@@ -40,9 +40,9 @@ bool LogRetention::is_needed(GroupId group, Index through) const {
   });
 }
 
-// Compacts the log entries that no backup or archiver needs. There is one exception: if bytes_of()
-// returns UINT64_MAX, an unreadable entry keeps the WAL from freeing disk space. All retained
-// entries are then compacted, even those that are still needed.
+// Compacts the log entries that no backup or archiver needs. There is one exception. To free an old
+// segment, the WAL copies the live entries out of it. If a read error prevents that, bytes_of()
+// returns UINT64_MAX. All retained entries are then compacted, even those that are still needed.
 void LogRetention::compact_unneeded(GroupId group) {
   while (groups_.contains(group) && (wal_.bytes_of(group) == UINT64_MAX ||
                                      !is_needed(group, groups_[group].points.front().index))) {

@@ -89,9 +89,9 @@ void Node::shut_down() {
   replicas_.for_each([](Group& each) { each.abandon(); });
 }
 
-// Rejects a command that needs a newer data format than the cluster has enabled. The node that the
-// client is connected to makes this check. The group's leader could wrongly reject the command,
-// because it may not know yet that the new format has been enabled.
+// During a rolling upgrade, commands in a new data format are rejected until the cluster has
+// enabled that format. This check runs on the node that the client is connected to. It cannot run
+// on the group's leader, which may not know yet that the format has been enabled.
 void Node::propose(const state::Command& command, state::Done done) {
   if (command.level > context_.active_level && !MUTANT(newer_commands_need_one_node)) {
     return done(
@@ -144,7 +144,7 @@ void Node::turn() {
   replicas_.replace_diverged();
   turns_.rounds().begin_turn(context_.now);
   // In a new cluster, no group may run until all initial nodes (the founders) have created their
-  // groups. This applies even to a group with a single voter.
+  // groups. Otherwise a slow founder would look like one that has lost its disk (see founding.h).
   if (!founding_.awaits_founders()) {
     turns_.advance(turns_.is_crowded());
   }
@@ -207,7 +207,8 @@ void Node::flushed(const Status& status, bool has_groups) {
   for (size_t i = 0; i < covered.size(); ++i) {
     prefetch_for_work(covered.size(), i, [&](size_t n) { return group(covered[n].group); });
     const Flushes::Waiting& waiting = covered[i];
-    // Skip a replica that was replaced during the flush: its successor does not have these entries.
+    // The replica may have been destroyed and recreated during the flush. The new replica does not
+    // have the flushed entries, so it must not acknowledge them.
     if (Group* const here = replicas_.find(waiting.group, waiting.birth); here != nullptr) {
       if (!waiting.leader.none()) {
         outboxes_.send(waiting.group, waiting.answer, waiting.leader);
@@ -238,6 +239,7 @@ void Node::tick() {
   ticks_.arm(requests_.is_idle() && !caching_.has_calls());
 }
 
+// Leaders put a timestamp on each log entry, so a wrong clock can leave future times in the log.
 // Checks whether the log timestamps of any local replica are far ahead of the cluster's clock. Just
 // after this node starts, its replicas may lack the newest entries, so the result is kUnknown until
 // they have caught up. This wait is skipped if a live peer already has a result, because
@@ -273,8 +275,8 @@ bool Node::is_skewed_with(NodeReport::Timestamps own) const {
 }
 
 void Node::check_clock_skew() {
-  // judge_timestamps() visits every group, and there may be thousands. So while its result is
-  // kCurrent, it runs only at this interval, not with every heartbeat.
+  // judge_timestamps() visits every group, and there may be thousands. So as long as it finds no
+  // problem (kCurrent), it runs only at this interval, not with every heartbeat.
   constexpr Duration kJudgeInterval = Duration::millis(500);
   NodeReport::Timestamps& own = peers_.own_report().timestamps;
   if (own != NodeReport::Timestamps::kCurrent || context_.now >= judge_timestamps_at_) {
@@ -395,7 +397,7 @@ void Node::on_item(NodeId from, const rpc::Item& item) {
       break;
     case rpc::ItemKind::kRemoved:
       peers_.on_removed();
-      // This node was removed from the cluster. Wake its idle groups, which may not have noticed.
+      // This node was removed. Idle groups exchange no messages and would not notice, so wake them.
       replicas_.on_peer_changed(from);
       break;
     default: ++context_.counters.messages_bad; break;
@@ -404,8 +406,8 @@ void Node::on_item(NodeId from, const rpc::Item& item) {
 
 void Node::on_link(NodeId peer, bool up) {
   context_.now = context_.clock.now();
-  // Send a heartbeat, which carries this node's clock, before any Raft message. The winner of an
-  // election then knows the clocks of its voters before it timestamps an entry.
+  // A leader checks its clock against those of its peers before it timestamps log entries. So send
+  // a heartbeat, which carries this node's time, before any Raft message such as a vote.
   if (up && failure().ok() && peers_.contains(peer)) {
     peers_.greet(peer, founding_.has_lived());
     turns_.schedule();
@@ -414,7 +416,8 @@ void Node::on_link(NodeId peer, bool up) {
   peers_.set_link(peer, up);
   replicas_.on_link(peer, up);
   if (!up) {
-    // Wake the idle groups at once, so that they need not wait for the peer's heartbeat timeout.
+    // Idle groups send no Raft heartbeats, and rely on the node to report a lost peer. Wake them
+    // now, without waiting for the peer's heartbeat timeout.
     replicas_.on_peer_changed(peer);
   }
 }
@@ -439,8 +442,8 @@ void Node::remove_peer(NodeId peer) {
 void Node::on_resized() {
   replicas_.make_room(identity().groups);
   listeners_.notify_of_size();
-  // The waiting requests were routed with the old number of groups. Rejecting them is safe, because
-  // they have not been sent to another node yet.
+  // This node has just learned how many groups the cluster has, so the waiting requests may have
+  // been routed to the wrong group. Rejecting them is safe, because they have not been sent yet.
   requests_.refuse_waiting(Status(
       Code::kUnavailable, "this node has just learned the cluster's number of groups; retry"));
 }

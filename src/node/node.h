@@ -185,8 +185,9 @@ class Node final : public state::Proposer,
   ServiceSet short_of_memory_;
   ServiceSet short_of_disk_;
   bool has_memory_reserve_ = true;
-  // True if the cluster's time is considered wrong. The value is refreshed with each heartbeat, so
-  // that a write can check it without reading a clock. Empty while the node is starting.
+  // True if the cluster's time is considered wrong, so that absolute expiry times must be rejected.
+  // The value is refreshed with each heartbeat, so that a write can check it without reading a
+  // clock. Empty while the node is starting.
   std::optional<bool> is_clock_skewed_;
   Instant judge_timestamps_at_;
   bool is_restarted_ = false;     // the data directory belonged to a cluster at the start

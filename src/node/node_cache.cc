@@ -43,7 +43,8 @@ class GroupGate final : public CacheGate {
   bool wants_ticks() const override { return caching_.store().is_handed_over(group_.id()); }
   bool is_blocking() const override { return term_.is_waited_for || handover_.is_saving(); }
 
-  // True once this leader knows when the cache leases of earlier leaders expire.
+  // Other nodes may still serve cached values under leases from earlier leaders. Returns true once
+  // this leader knows when those leases expire.
   [[nodiscard]] bool know_earlier_leaders();
   // Returns true if this leader can now allow other nodes to cache the group's responses. REQUIRES:
   // this replica is the leader and holds a valid Raft leader lease.
@@ -166,8 +167,8 @@ bool GroupGate::may_be_kept(Instant now) {
   }
   if (!caching_.home().watches(group_.id())) {
     caching_.home().begin(group_.id(), Instant());
-    // The entries that are already in the log were proposed without invalidating any cache. So
-    // nothing may be cached until they are applied.
+    // Only from now on do the group's writes invalidate caches. Entries that are already in the log
+    // will not, so nothing may be cached until they are applied.
     term_.unwatched = group_.raft().last_index();
   }
   return group_.applied() >= term_.unwatched;

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // NodeCache: connects the cache protocol (caching.h) to a real node. It implements the functions
-// that the protocol needs from the node (CachingPorts), and creates each group's CacheGate.
+// that the protocol needs from the node (CachingPorts), and creates each group's CacheGate, which
+// delays a write until no node can serve the old value from its cache.
 #pragma once
 
 #include <cstdint>
@@ -34,7 +35,8 @@ class Handover {
 
   enum class Step : uint8_t { kReady, kSaving, kRefused };
 
-  // Starts the handover to `heir`, the next leader. REQUIRES: this node leads the group.
+  // Starts saving the group's write-back caches before the leadership moves to `heir`. REQUIRES:
+  // this node leads the group.
   [[nodiscard]] Step begin(coherence::HomeStore& store, GroupId group, NodeId heir, Instant now) {
     if (store.unsaved(group) == 0) {
       return Step::kReady;
@@ -51,8 +53,8 @@ class Handover {
     return Step::kSaving;
   }
 
-  // Returns the next leader once all values are saved, so that the transfer can begin. Returns zero
-  // until then, and after a timeout.
+  // Returns the next leader once the group's write-back caches have no unsaved values, so that the
+  // leadership transfer can begin. Returns zero until then, and after a timeout.
   [[nodiscard]] NodeId tick(const coherence::HomeStore& store, GroupId group, Instant now) {
     if (is_saving() && store.unsaved(group) == 0) {
       return std::exchange(heir_, NodeId());
@@ -93,8 +95,8 @@ class NodeCache final : private CachingPorts {
   NodeCache(Context& context, const Parts& parts, state::Proposer& proposer,
             const state::Registry& registry, uint64_t incarnation);
 
-  // Creates the CacheGate of `group`. The group's constructor calls make_gate(), so make_gate()
-  // must not use the group yet.
+  // Creates the gate that delays the writes of `group` until cached copies are invalidated. The
+  // group's constructor calls this function, which therefore must not use the group yet.
   [[nodiscard]] std::unique_ptr<CacheGate> make_gate(Group& group);
   [[nodiscard]] Caching& protocol() { return caching_; }
 

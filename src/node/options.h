@@ -26,12 +26,12 @@ using TouchedKeys = coherence::TouchedLines;
 struct CacheOptions {
   // The rules that say which responses may be cached. If empty, caching is off.
   coherence::Rules rules;
-  // The lock for this node's cache, or null if no other thread reads the cache. Other threads
-  // cannot read the state machines directly. So if the lock is set, the node caches data for them
-  // even from the groups that it leads.
+  // The lock for this node's cache, or null if only the node's thread reads it. The threads of an
+  // embedding application can read the cache, but not the state machines. So if the lock is set,
+  // the node caches data for them even from the groups that it leads.
   coherence::Exclusion* shared = nullptr;
 
-  // Returns the keys that a command may change. If there are no rules, it assumes all keys.
+  // Returns the cached keys that a command may make stale. Without rules, it assumes all keys.
   [[nodiscard]] TouchedKeys touched_by(state::ServiceId service, std::string_view body) const {
     TouchedKeys touched{.everything = rules.empty()};
     rules.add_touched(service, body, touched);
@@ -137,8 +137,8 @@ struct Options {
   // Identifies the current boot of the machine, and so the epoch of its monotonic clock. 0 if
   // unknown.
   uint64_t boot = 0;
-  // The file in which crashes are counted (crash_guard.h). It must outlive the node. Null turns the
-  // counting off.
+  // The file that counts how often applying a log entry has crashed the node (crash_guard.h). It
+  // must outlive the node. Null turns the counting off.
   CrashFile* crash_file = nullptr;
   // Committed commands that the operator has chosen to skip, because they crash the node. All
   // replicas of a group must skip the same commands.

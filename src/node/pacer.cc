@@ -12,15 +12,15 @@
 namespace quorate::node {
 namespace {
 
-// Returns the command's body as its service decodes it, without the prefixes that routing and
-// speculative execution add.
+// Returns the command's body as its service decodes it. Strips two optional prefixes: the version
+// of the routing settings, and the hash of a script that was replaced by its effects.
 std::string_view without_prefixes(const state::Command& command) {
   return state::without_stand_in(state::without_routing(command.body));
 }
 
-// A request may leave a queue only if at least this much time remains until its deadline. Otherwise
-// it is rejected, because a timeout in flight would leave its outcome unknown. The required time is
-// never more than half of the request's timeout.
+// A throttled request is released from its queue only if at least this much time remains until its
+// deadline. Otherwise it is rejected, because a timeout in flight would leave its outcome unknown.
+// The required time is never more than half of the request's timeout.
 //
 // kTimeToCommit applies to the leader's queue (kLog). kTimeToEnd applies to the other queues, and
 // is longer because a command may have to wait again at the leader.
@@ -29,8 +29,8 @@ constexpr Duration kTimeToCommit = Duration::seconds(2);
 
 bool is_heavy(uint64_t work) { return work >= HeavyCommands::kHeavyBytes; }
 
-// The pause after a heavy command is proportional to the bytes that it writes or copies, counted in
-// units of this size.
+// After a command that writes or copies megabytes, the next such command is delayed. The delay is
+// proportional to those bytes, counted in units of this size.
 constexpr uint64_t kPartBytes = 64 * 1024;
 
 const Status kFull(Code::kResourceExhausted, "too many large commands are queued on this node",
@@ -98,8 +98,9 @@ uint64_t Pacer::work_of(const state::Command& command) {
       !costs->may_copy(without_prefixes(command))) {
     return size;
   }
-  // The estimate needs the state machine. Read it even while a long command is paused, or heavy
-  // commands that arrive during that pause would not be recognized as heavy.
+  // A short command such as APPEND may copy a large stored value, so look at the state machine. Do
+  // so even while a long command has yielded midway, or commands that arrive then would escape
+  // throttling.
   const state::LocalRead here = host_.peek(command.group, command.service, false);
   return size +
          (here.machine ? costs->copied_by(without_prefixes(command), *here.machine, here.now) : 0);
@@ -130,8 +131,9 @@ uint64_t Pacer::work_of(const state::Query& query, state::Done& done) {
   return here.machine ? costs->read_by(query.body, *here.machine, here.now) : 0;
 }
 
-// Returns the keys that the command touches, as determined by the rules in `options.cache`. Without
-// such rules, every command counts as touching all keys, so the commands of a group stay in order.
+// Returns the keys that the command touches, so that it does not overtake a throttled command on
+// the same keys. This reuses the cache's invalidation rules (`options.cache`). Without such rules,
+// every command counts as touching all keys.
 TouchedKeys Pacer::touched_by(const state::Command& command) const {
   return context_.options.cache.touched_by(command.service, without_prefixes(command));
 }
@@ -140,8 +142,8 @@ bool Pacer::holds(Queue queue, const state::Command& command) const {
   return !queues_[queue].is_idle() && queues_[queue].holds(command.group, touched_by(command));
 }
 
-// Returns true if the command must wait in the leader's queue (kLog). That queue limits log writes,
-// so only the command's encoded size counts. The cost of applying the command is ignored.
+// Returns true if the command must wait in kLog, the queue with which a leader throttles large log
+// writes. Only the command's encoded size counts. The cost of applying the command is ignored.
 bool Pacer::must_enter(const state::Command& command) const {
   return (is_heavy(command.body.size()) && host_.leads(command.group)) || holds(kLog, command);
 }
@@ -178,8 +180,9 @@ void Pacer::wait(Queue queue, std::unique_ptr<Forwarded> request, uint64_t work)
 }
 
 void Pacer::release(Queue queue, std::unique_ptr<Forwarded> request, uint64_t number) {
-  // This callback may run while an entry is being applied. So it does not release the next request
-  // directly, but sets the timer to do so.
+  // When this request completes, the next throttled request may start. But this callback may run
+  // while an entry is being applied. So it does not release the next request directly, but sets the
+  // timer to do so.
   request->done = [this, alive = alive_, queue, number, done = std::move(request->done)](
                       const Status& status, std::string_view answer,
                       const state::Origin& origin) mutable {
@@ -266,9 +269,9 @@ Instant HeavyCommands::next_change(Instant now) const {
   if (may_go(waiting_.front().work, now)) {
     return now;
   }
-  // The first waiting command is blocked either by the pause that ends at free_at_, or because too
-  // much work is in flight. In the second case, check again when the oldest command in flight
-  // reaches kTimeout and no longer counts towards the limit.
+  // The first waiting command is blocked either by the delay after the previous heavy command
+  // (until free_at_), or because too much work is in flight. In the second case, check again when
+  // the oldest command in flight reaches kTimeout and no longer counts towards the limit.
   Instant at = now < free_at_ ? free_at_ : under_way_.front().at + kTimeout;
   for (const Command& command : waiting_) {
     at = std::min(at, command.latest);

@@ -53,8 +53,9 @@ class HeavyCommands {
   // commands wait only behind commands on the same keys. The threshold is just high enough that a
   // batch of pipelined Redis commands (src/resp/pipeline.cc) is not heavy because of its size.
   static constexpr uint64_t kHeavyBytes = 1'250'000;
-  // The rate limit for this node's heavy commands. A replica copies several GiB per second, so even
-  // the commands of several nodes take only a small share of its time.
+  // The maximum rate at which this node's heavy commands may make replicas write or copy bytes. A
+  // replica copies several GiB per second, so even several nodes use only a small share of its
+  // time.
   static constexpr uint64_t kBytesPerSecond = 256 * 1024 * 1024;
   // The maximum number of bytes that the heavy commands in flight may write or copy in total. A
   // larger command is still sent, but alone. The limit keeps large entries from piling up in the
@@ -63,16 +64,16 @@ class HeavyCommands {
   // The limit on the total size of waiting commands; further ones are rejected. It is one second of
   // work at kBytesPerSecond.
   static constexpr uint64_t kWaitingBytesMax = 256 * 1024 * 1024;
-  // The longest pause between the end of a heavy command and the start of the next. After a command
-  // of kUnderWayMax bytes, the pause is as long as the command took. After a smaller command, it is
-  // proportionally shorter.
+  // The node pauses after each heavy command, so that other clients get a turn. After a command of
+  // kUnderWayMax bytes, the pause is as long as the command took, and after a smaller command it is
+  // proportionally shorter. This is the upper limit.
   static constexpr Duration kPauseMax = Duration::millis(250);
   // kWhole selects the normal pause between heavy commands (see kPauseMax), and kHalf halves it.
   // The leader's queue uses kHalf, because its commands were already throttled on the nodes that
   // received them from clients.
   enum class Pause : uint8_t { kWhole = 1, kHalf = 2 };
-  // A command that has been sent stops counting as in flight after this time, even without a
-  // result. Otherwise a group without a majority could block the heavy commands of all groups.
+  // The bytes in flight are limited for all groups together (kUnderWayMax). A command without a
+  // result stops counting after this time, so that a group without a majority cannot block others.
   static constexpr Duration kTimeout = Duration::seconds(1);
 
   struct Command {
@@ -144,7 +145,7 @@ class Pacer {
   // calls Host::pass() when the request may proceed, possibly before try_defer() returns.
   [[nodiscard]] bool try_defer(const state::Command& command, state::Done& done);
   [[nodiscard]] bool try_defer(const state::Query& query, state::Done& done);
-  // Like the functions above, for a command that another node has forwarded.
+  // The overload of try_defer() for a command that another node has forwarded.
   [[nodiscard]] bool try_defer(Forwarded& command);
 
  private:
@@ -153,7 +154,8 @@ class Pacer {
   [[nodiscard]] uint64_t work_of(const state::Command& command);
   [[nodiscard]] uint64_t work_of(const state::Query& query, state::Done& done);
   [[nodiscard]] TouchedKeys touched_by(const state::Command& command) const;
-  // True if a command that waits in `queue` may change one of the keys of `command`.
+  // True if `command` must not overtake `queue`, because a command there may change one of its
+  // keys.
   [[nodiscard]] bool holds(Queue queue, const state::Command& command) const;
   [[nodiscard]] bool must_enter(const state::Command& command) const;
   void enter(std::unique_ptr<Forwarded> command);
@@ -165,7 +167,8 @@ class Pacer {
   Context& context_;
   Host& host_;
   std::array<HeavyCommands, kQueues> queues_;
-  // The number of range scans in flight, indexed by group id modulo 64.
+  // The number of range scans in flight, indexed by group id modulo 64. A scan is throttled only if
+  // another one is in flight.
   std::array<uint32_t, 64> searches_ = {};
   env::TimerId timer_ = env::TimerId::kNone;
   Instant timer_at_ = Instant::never();

@@ -53,8 +53,8 @@ void Peers::send_heartbeats(std::string_view stage, bool has_lived) {
     greet_all_at_ = context_.now + kStrangersPause;
   }
   for (const NodeId peer : peers_) {
-    // A peer that no longer needs frequent heartbeats (a former partner) still expects the next one
-    // soon. So it gets one more heartbeat, which announces the longer interval.
+    // Peers that this node works with (partners) get frequent heartbeats. A former partner still
+    // expects the next one soon, so it gets one more, which announces the longer interval.
     if (greets_all || is_partner(peer, has_lived) || partners_.erase(peer) != 0) {
       rpc::Outbox& outbox = outboxes_.fastest_to(peer);
       add_heartbeat(outbox, peer, has_lived);
@@ -86,9 +86,9 @@ void Peers::add_heartbeat(rpc::Outbox& outbox, NodeId peer, bool has_lived) {
   });
   const bool is_frequent = is_partner(peer, has_lived);
   if (is_frequent) {
-    // This heartbeat announces the short interval, so the peer will expect the next heartbeat soon.
-    // Add the peer to partners_, so that send_heartbeats() sends that heartbeat in time even if the
-    // peer no longer needs frequent heartbeats by then.
+    // Each heartbeat announces when the next is due, and this one announces the short interval. An
+    // entry in partners_ makes send_heartbeats() keep that promise, even if the peer no longer
+    // needs frequent heartbeats by then.
     partners_.try_emplace(peer);
   }
   const raft::Options& options = context_.options.raft;
@@ -177,8 +177,8 @@ bool Peers::take_partner_search() {
 }
 
 // Enables frequent heartbeats to the group members that this replica exchanges messages with.
-// Learners talk only to the leader. This saves many heartbeats in group 0, where every node of the
-// cluster is a member, but most are learners.
+// Learners talk only to the leader. This saves many heartbeats in the metadata group, where every
+// node of the cluster is a member, but most are learners.
 void Peers::note_partners(const raft::Config& members, NodeId leader, bool leads) {
   note_partner(leader);
   for (const NodeId member : raft::members(members)) {

@@ -37,7 +37,8 @@ class PeerOutboxes {
       : net_(net), counters_(counters), ordered_(net), express_(net, rpc::Outbox::Order::kFirst) {}
 
   [[nodiscard]] rpc::Outbox& ordered() { return ordered_; }
-  // The outbox for a short message that may overtake others.
+  // Returns the outbox for a short message whose order does not matter. If much data is queued for
+  // the peer, that is the express outbox, which overtakes this data.
   [[nodiscard]] rpc::Outbox& fastest_to(NodeId peer) {
     return net_.queued_bytes(peer) > limits::kFrameBytesTarget ? express_ : ordered_;
   }
@@ -150,9 +151,9 @@ class Peers {
   [[nodiscard]] std::vector<NodeId> take_lost() { return liveness_.take_lost(context_.now); }
 
   // ---- partners ---------------------------------------------------------------------------------
-  // Returns true if it is time to recompute which peers get frequent heartbeats ("partners"). In a
-  // large cluster that happens about once a second. The caller must then call note_partners() for
-  // each group.
+  // In a large cluster, only the peers that this node works with ("partners") get frequent
+  // heartbeats. Returns true, about once a second, if that set must be recomputed. The caller must
+  // then call note_partners() for each group.
   [[nodiscard]] bool take_partner_search();
   void search_partners_soon() { search_at_ = Instant(); }
   void note_partners(const raft::Config& members, NodeId leader, bool leads);

@@ -10,12 +10,12 @@
 namespace quorate::node {
 namespace {
 
-// The timeout of a command to the meta group. After a timeout, a later reconcile pass resends the
-// command if necessary.
+// The timeout of a command to the meta group. After a timeout, the next comparison of the actual
+// and the wanted placement (a reconcile pass) resends the command if necessary.
 constexpr Duration kSayTimeout = Duration::seconds(2);
 
-// Reconcile passes may use at most 1/kReconcileShare of the event loop's time, even after hurry()
-// has made them more frequent.
+// A reconcile pass compares the actual placement with the wanted one. Such passes may use at most
+// 1/kReconcileShare of the event loop's time, even after hurry() has made them more frequent.
 constexpr int kReconcileShare = 10;
 
 // Leader balancing transfers at most 1/kBalanceShare of all groups at a time (but at least one
@@ -277,7 +277,8 @@ void Placement::keep_self(const meta::Map& map) {
   if (self == nullptr || self->state == meta::NodeState::kRemoved) {
     return;
   }
-  // Report the node's location (site) before activation, because replica placement depends on it.
+  // Report the node's zone and host before it asks for replicas (ActivateNode), because their
+  // placement depends on that location.
   if (self->site != options_.site) {
     say(meta::SetNodeSite{self->id, options_.site});
   } else if (self->state == meta::NodeState::kJoining) {
@@ -346,9 +347,9 @@ bool Placement::attend(const meta::Group& wanted, bool may_balance) {
   const bool was_seen = !led.last_seen.none();
   const meta::LeaderView view = view_of(wanted, group, led, may_balance && now_ >= led.balance_at);
   const meta::Step step = meta::next_step(wanted, view);
-  // A follower counts as caught up when it has reached `last_seen`, a recent end of the leader's
-  // log. Update that index only every 1.5 round trips. Otherwise a distant follower could never
-  // reach it under constant writes.
+  // A learner is promoted only once it has caught up, which means that it has reached `last_seen`,
+  // a recent end of the leader's log. Update that index only every 1.5 round trips. Otherwise a
+  // distant follower could never reach it under constant writes.
   if (now_ - led.seen_at >= group.raft().round_trip() * 3 / 2) {
     led.last_seen = group.raft().last_index();
     led.seen_at = now_;
@@ -388,9 +389,10 @@ void Placement::balance(const meta::Map& map) {
     }
     ++at;
     balanced_last_ = id;
-    // Skip a target that is receiving snapshots, is replaying its log, or has a slow disk. A node
-    // gives its leaderships away if its disk is slower by kSlowDiskFactor (replicas.cc). The limit
-    // here is stricter, so that the target does not hand the leadership straight back.
+    // Do not transfer leadership to a node that is receiving snapshots, is replaying its log, or
+    // has a slow disk. A node gives its leaderships away if its disk is slower by kSlowDiskFactor
+    // (replicas.cc). The limit here is stricter, so that the target does not hand the leadership
+    // straight back.
     constexpr int64_t kSlowerFactor = 2;
     meta::Group target = *wanted;
     target.preferred = preferred_leader(map, *wanted, node_.id());
@@ -477,10 +479,10 @@ void Placement::send_reports() {
 
 // ---- as the leader of group 0 ------------------------------------------------------------------
 
-// Proposes the Bootstrap command, at the highest format level that all founding nodes support. Does
-// nothing until this leader has applied the entries of earlier terms, which may already contain a
-// Bootstrap. A second Bootstrap could have a higher level, and would then raise the cluster's
-// format level without the operator asking for it.
+// Proposes the Bootstrap command, which creates the cluster map of a new cluster, at the highest
+// format level that all founding nodes support. Does nothing until this leader has applied the
+// entries of earlier terms, which may already contain a Bootstrap. A second Bootstrap could have a
+// higher level, and would then raise the cluster's format level without the operator asking for it.
 void Placement::found_cluster() {
   const Group* const here = node_.group(meta::kMetaGroup);
   if (!leads(meta::kMetaGroup) || saying_ ||
@@ -528,7 +530,8 @@ void Placement::watch_nodes(const meta::Map& map) {
 // That period restarts when the meta group gets a new leader.
 //
 // Nothing is evicted until every node's `dead` flag in the cluster map is up to date. Otherwise
-// may_evict(), which sees only the map, could overlook a network partition that has just begun.
+// may_evict(), which sees only the map, could count on nodes that a network partition has just cut
+// off.
 void Placement::evict(const meta::Map& map) {
   const bool is_map_behind = std::ranges::any_of(map.nodes, [this](const meta::Node& node) {
     const bool is_watched =

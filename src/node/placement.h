@@ -98,7 +98,8 @@ class Placement {
   // True if this node has been removed from the cluster. It learns of its removal from its own copy
   // of the cluster map, or from a peer's message.
   [[nodiscard]] bool removed() const;
-  // True if the node is removed and no group needs its vote any more, so it may exit.
+  // True if this node has been removed and may exit. A removed node keeps running as long as a
+  // group still needs its vote.
   [[nodiscard]] bool dismissed() const {
     return removed() && now_ - needed_at_ >= options_.dismissed_after;
   }
@@ -162,7 +163,8 @@ class Placement {
 
   uint64_t generation_ = 0;  // the generation of the map that adopt() last processed
   std::map<NodeId, std::string> addresses_;  // the peer addresses that were last passed to the node
-  // The groups that may move a replica now, sorted; see meta::turns().
+  // The groups that may move a replica now, sorted. Other groups must wait, because the number of
+  // concurrent moves per node is limited (meta::turns()).
   std::vector<GroupId> turns_;
   // The groups whose placement may differ from the cluster map. The next reconcile pass checks
   // them.

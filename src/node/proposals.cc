@@ -106,8 +106,8 @@ void Proposals::proposed(Index index, Term term) {
   ASSERT(!taken_.empty());
   Flight flight{index, term, std::exchange(taken_payload_, {}), std::move(taken_)};
   taken_.clear();
-  // Proposals from an earlier term may still be pending. Disable their retries, because a retry
-  // would be logged after this newer entry and so reorder the commands.
+  // A proposal is normally retried if another leader overwrites its entry. Disable that for pending
+  // proposals of earlier terms: a retry would be logged after this entry, out of order.
   if (!flights_.empty() && flights_.front().term < term) {
     overtake();
   }

@@ -45,8 +45,9 @@ class Proposals {
   void add(const state::Command& command, state::Done&& done, Instant deadline,
            bool is_speculative = false);
   [[nodiscard]] bool has_batch() const { return !full_.empty() || !open_.empty(); }
-  // Returns the size of the commands that are not yet proposed. If a waiting batch accepts no more
-  // commands, returns limits::kRequestBytesMax, so that the caller does not wait for it to grow.
+  // Returns the size of the commands that are not yet proposed, so that the caller can decide
+  // whether to wait for a larger batch. If a batch already accepts no more commands, returns
+  // limits::kRequestBytesMax.
   [[nodiscard]] size_t batch_bytes() const {
     return full_.empty() ? batch_.bytes() : limits::kRequestBytesMax;
   }
@@ -62,8 +63,9 @@ class Proposals {
   // Splits the oldest batch after its first `count` commands. REQUIRES: next_batch() was called.
   void cut_next(size_t count);
   // Removes the oldest batch and returns its payload. The caller must then call proposed() or
-  // refused(). Before logging the payload, the caller may replace its scripts by their effects. If
-  // another leader later overwrites the log entry, the retry uses the original commands.
+  // refused(). Before logging the payload, the caller may replace its scripts by the changes that
+  // they made when the leader executed them speculatively. If another leader later overwrites the
+  // log entry, the retry uses the original commands.
   [[nodiscard]] Buffer take_batch();
   // Increases whenever the oldest batch is taken or loses a command to a timeout. Callers use it to
   // detect that the next batch has changed.
@@ -89,11 +91,12 @@ class Proposals {
   // order, so that the receiver can push each to the front of its queue.
   void give_back_displaced(TakeBack take_back);
   // Returns true if a proposed command may still need a retry, because it is not yet known whether
-  // its log entry will be committed or overwritten.
+  // its log entry will be committed or overwritten by a new leader.
   [[nodiscard]] bool outcome_open() const;
-  // Called when a new command of the group is forwarded to another node, and so overtakes the
-  // commands in flight here. If those are overwritten, they now fail, because a retry would run
-  // them out of order. Only commands with kOwnSession are still retried.
+  // Called when this former leader forwards a new command to another node, so that it overtakes the
+  // commands in flight here. If the new leader overwrites their entries, those commands now fail,
+  // because a retry would run them out of order. Commands with kOwnSession need not keep their
+  // order, so they are still retried.
   void overtake();
   void answer(size_t ordinal, const Status& status, std::string_view answer, const state::Origin&);
   void finish();
@@ -104,7 +107,8 @@ class Proposals {
   // indexes fail with kUnknownOutcome.
   void jumped_over(Index index);
   // Fails the commands whose deadline has passed. Must be called regularly. If `is_speculating`,
-  // the oldest batch is left alone, because it is being executed speculatively.
+  // the oldest batch is left alone, because the leader is executing it before logging it (see
+  // next_is_speculative()).
   void sweep(Instant now, bool is_speculating = false);
   // Fails all commands, because the replica is being destroyed.
   void abandon();

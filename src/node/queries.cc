@@ -91,8 +91,9 @@ void Queries::add_to_round(WaitingRead read) {
 }
 
 // Requests one read index from Raft for all waiting reads. Raft must check its leader lease against
-// the current time. `turn_began` is too old for that: since then, the process may have been
-// suspended past the end of the lease, and new reads may have arrived.
+// the current time. `turn_began`, the start of this event loop iteration, is too old for that:
+// since then, the process may have been suspended past the end of the lease, and new reads may have
+// arrived.
 void Queries::ask_round(Instant turn_began) {
   if (!reads_.wants_round(turn_began)) {
     return;

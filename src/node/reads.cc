@@ -55,8 +55,8 @@ void Reads::round_failed(uint64_t context) {
   }
   std::vector<WaitingRead> reads = std::move(round->reads);
   const auto next = rounds_.erase(round);
-  // Move the reads of the failed read index request to the next request. The next request starts
-  // after these reads arrived, so its index is valid for them. They go first, in order of arrival.
+  // Several reads share one ReadIndex request. This request has failed, so move its reads to the
+  // front of the next one. That is safe, because the next request starts after they arrived.
   std::vector<WaitingRead>& later = next == rounds_.end() ? waiting_ : next->reads;
   move_all(later, reads);
   later = std::move(reads);

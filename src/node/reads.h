@@ -45,8 +45,9 @@ class Reads {
   void add(WaitingRead read) { waiting_.push_back(std::move(read)); }
   [[nodiscard]] size_t pending() const;
 
-  // Schedules a read index request even though no read is waiting, to keep the replica's staleness
-  // below a reader's `bound`. Such requests are rate-limited. Returns true if a request is due.
+  // A bounded-staleness read is served at once if the replica has a recent enough read index. This
+  // function schedules a background request for a new index, so that the staleness stays below
+  // `bound`. Such requests are rate-limited. Returns true if a request is due.
   [[nodiscard]] bool renew_freshness(Duration bound, Instant now);
 
   // Returns true if a read index should be requested now. The caller then calls begin_round() and
@@ -55,7 +56,8 @@ class Reads {
     return (!waiting_.empty() || renews_) && (rounds_.empty() || now - begun_ >= kOverlapAfter);
   }
   [[nodiscard]] uint64_t begin_round(Instant now);
-  // Called if Raft could not provide the read index for `context`. Its reads wait for a later one.
+  // Called if Raft could not provide a read index. `context` is the number that begin_round() gave
+  // the request. The affected reads wait for a later request.
   void round_failed(uint64_t context);
   void round_granted(uint64_t context, Index index);
   // Abandons the read index requests that are older than `timeout`, so that a lost message does not
@@ -70,7 +72,8 @@ class Reads {
   void serve_later(WaitingRead read, Index applied);
   // Puts back reads that take_served() has returned but that the caller had no time to serve.
   void put_back(std::vector<WaitingRead> reads, Index applied);
-  // Removes and returns the reads that began before `then` and have no read index yet.
+  // Removes and returns the reads that began before `then` and still have no read index. A follower
+  // uses this to find the reads that have waited too long, and forwards them.
   [[nodiscard]] std::vector<WaitingRead> take_pointless(Instant then);
   // Removes and returns the reads whose deadline has passed.
   [[nodiscard]] std::vector<WaitingRead> take_late(Instant now);

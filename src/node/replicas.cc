@@ -55,8 +55,8 @@ void Replicas::create(std::span<const GroupId> wanted) {
   }
   // This node may once have had a replica of the same group, and has forgotten its votes and its
   // log. So each new replica is first marked on disk as "suspect", which bars it from voting until
-  // a leader has brought it up to date. If the mark cannot be stored, or the cluster is still being
-  // founded, nothing is created and the caller retries.
+  // a leader has brought it up to date. If the mark cannot be stored, or the cluster is still
+  // bootstrapping, nothing is created and the caller retries.
   if (parts_.founding.is_pending() || !parts_.storage.set_suspects(missing, true).ok()) {
     return;
   }
@@ -798,8 +798,8 @@ Status Loader::load_group(const wal::RecoveredGroup& log, const wal::SnapshotInf
   Stamp stamp;
   const Index index = restored.snapshot.index;
   const Status known = index.none() ? Status() : restore_machine(log.group, *machine, stamp);
-  // kPreconditionFailed means that a newer release wrote the snapshot. That halts only this
-  // replica; any other error fails the start.
+  // kPreconditionFailed means that a newer release wrote the snapshot. The node then starts with
+  // this replica halted. Any other error keeps the node from starting.
   if (!known.ok() && known.code() != Code::kPreconditionFailed) {
     return known;
   }
@@ -869,7 +869,7 @@ Status recover(const World& world, const RecoveryParts& parts) {
   }
   wal::Options wal_options = parts.context.options.wal;
   wal_options.kinds_kept = {static_cast<uint8_t>(raft::EntryKind::kConfig)};
-  // The WAL calls this whenever it cannot read an entry, also long after startup.
+  // After a read error, at any time, the WAL asks whether this node has the only copy of the log.
   wal_options.is_alone = [parts](GroupId id, const wal::RecoveredGroup* found) {
     if (found != nullptr) {
       return is_only_voter(*found, parts.storage.snapshots(), parts.context.options);
@@ -878,8 +878,8 @@ Status recover(const World& world, const RecoveryParts& parts) {
     const bool is_alone =
         replica != nullptr && is_only_voter(replica->raft().config(), parts.context.options);
     if (is_alone) {
-      // No peer can supply the unreadable entry, so the group needs a snapshot that covers it.
-      // Schedule the group's tick, which starts the snapshot.
+      // No peer can supply the unreadable entry, so take a snapshot, after which the entry is no
+      // longer needed. The group's next tick starts that snapshot.
       parts.ticks.activate(*replica);
     }
     return is_alone;
@@ -897,7 +897,8 @@ Status recover(const World& world, const RecoveryParts& parts) {
   if (world.disk.open(kLossAccepted, env::OpenMode::kRead).ok()) {
     const std::vector<GroupId> settled =
         accept_losses(opened->groups, storage, parts.context.options);
-    // The damage barred these replicas from voting. The loss is now accepted, so let them vote.
+    // A replica with a damaged log must not vote. The operator has accepted the loss, so lift that
+    // bar.
     RETURN_IF_ERROR(storage.set_suspects(settled, false));
     RETURN_IF_ERROR(world.disk.remove(kLossAccepted));
   }

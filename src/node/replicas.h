@@ -78,8 +78,8 @@ class Replicas final : public Founding::Site, public Group::Owner {
   [[nodiscard]] std::unique_ptr<state::GroupMachine> new_machine(GroupId id) const {
     return std::make_unique<state::GroupMachine>(parts_.registry, id);
   }
-  // Records that the removal of this group's replica is durable. The node's identity file may still
-  // list the replica as suspect (barred from voting); trust_recovered() can now delete that entry.
+  // Records that the removal of this group's replica is durable. If the node's identity file bars
+  // the replica from voting because it may have lost data, trust_recovered() can now lift that bar.
   void note_gone(GroupId id) { gone_.emplace_back(id, slots_[id.value()].birth); }
 
   // ---- events of the node -----------------------------------------------------------------------
@@ -92,7 +92,7 @@ class Replicas final : public Founding::Site, public Group::Owner {
   // Replaces the replicas that have diverged from their leader with empty ones. It is called at the
   // start of an iteration of the event loop, when no group's code is on the stack.
   void replace_diverged();
-  // The following five functions are called once per heartbeat interval.
+  // The functions from here to trust_recovered() are called once per heartbeat interval.
   void retry_halted();
   void leave_slow_disk();
   // Returns true if a local replica is halted, or is still replaying the log that it had at
@@ -127,7 +127,7 @@ class Replicas final : public Founding::Site, public Group::Owner {
     const Group* const here = find(id);
     return here != nullptr && here->leads() ? here->raft().term() : Term();
   }
-  // The groups whose local replica is halted, with the reason.
+  // The groups whose local replica has stopped applying its log after an error, with the reason.
   [[nodiscard]] const std::map<GroupId, std::string>& halted() const { return halted_; }
   // Returns an error for the group's clients if the local replica is halted because a log entry
   // crashes the node, and no other replica has become the leader in time.
@@ -169,8 +169,8 @@ class Replicas final : public Founding::Site, public Group::Owner {
   const Parts parts_;
   std::vector<Slot> slots_;  // by group number
   uint64_t births_ = 0;
-  // Replicas whose removal is durable, but which the identity file may still list as suspect
-  // (barred from voting). Each pair is a group and the unique number (`birth`) of its replica.
+  // Replicas whose removal is durable, each as its group and its unique number (`birth`).
+  // trust_recovered() takes them off the stored list of replicas that may have lost data.
   std::vector<std::pair<GroupId, uint64_t>> gone_;
   std::vector<GroupId> diverged_;  // waiting for replace_diverged()
   std::map<GroupId, Instant> leaderless_;

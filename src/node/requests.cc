@@ -65,7 +65,8 @@ void Requests::pass(std::unique_ptr<Forwarded> request) {
 
 // Returns the local replica if it is the leader and can propose the command now, or else null. A
 // command must not overtake earlier commands of its group that wait in the forwarder for a retry.
-// Commands marked with kOwnSession are exempt, because they may be applied in any order.
+// Commands that the node retries automatically (kOwnSession) are exempt, because they may be
+// applied in any order.
 Group* Requests::taker_of(const state::Command& command) const {
   Group* const here = replicas_.find(command.group);
   const bool takes = here != nullptr && here->leads() && failure_.ok() &&
@@ -93,8 +94,9 @@ void Requests::read(ForwardKind kind, const state::Query& query, state::Done don
 void Requests::take_back(GroupId id, const state::BatchCommand& command, state::Done done,
                          TakenBack how) {
   const bool is_own = command.session == state::kOwnSession;
-  // This node accepted the command but is no longer the leader. Only the node that owns a session
-  // may retry the session's commands (Repeater in forward.h), so such a command is rejected here.
+  // This node accepted the command but is no longer the leader. A session deduplicates the retries
+  // of the node that sent the command, and only that node may retry (Repeater in forward.h). So a
+  // command with a session id is rejected instead of forwarded.
   if (!is_own && !command.session.none()) {
     done(Status(Code::kNotLeader, "this node does not lead the group any more"), {},
          {id, {}, {}, context_.options.id});
@@ -154,8 +156,9 @@ bool Requests::serve_here(Forwarded& request) {
   if (here == nullptr || !failure_.ok() || founding_.awaits_founders()) {
     return false;
   }
-  // A halted replica has no current state, so the request must go to the leader. If the group has
-  // had no leader for several election timeouts since the halt, the request fails at once.
+  // A replica halts if it cannot apply a committed entry or a snapshot. Its state is then stale, so
+  // the request must go to the leader. If the group has had no leader for several election timeouts
+  // since the halt, the request fails at once.
   if (here->state().is_halted()) {
     const Status status = replicas_.check_not_halted(request.group);
     if (!status.ok()) {
@@ -174,7 +177,7 @@ bool Requests::serve_here(Forwarded& request) {
                        request.deadline);
     return true;
   }
-  // Options::minority_reads applies only to this node's own clients.
+  // Only this node's own clients may fall back to stale reads while there is no leader.
   if (request.kind == ForwardKind::kQuery && request.asked_by.none()) {
     request.mode = mode_of(request.group, request.service, request.mode);
   }
@@ -236,8 +239,9 @@ std::vector<NodeId> Requests::holders_of(GroupId id) {
   return holders.empty() && !founding_.is_pending() ? peers_.all() : holders;
 }
 
-// Returns the nearest live peer that has a replica of the group and less than half the leader's
-// round trip time, or zero if there is none. Assumes that holders_of() lists the leader first.
+// Chooses a node for a read that accepts stale data. Returns the nearest live peer that has a
+// replica of the group and less than half the leader's round trip time, or zero if there is none.
+// Assumes that holders_of() lists the leader first.
 NodeId Requests::nearer_holder_of(GroupId id) {
   const std::vector<NodeId> holders =
       round_trip() > Duration() ? holders_of(id) : std::vector<NodeId>();

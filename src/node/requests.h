@@ -28,7 +28,7 @@
 namespace quorate::node {
 
 // Notifications: lets a node without a replica of a group learn that the group has applied an
-// entry.
+// entry, for example to wake a client that waits for a change.
 //
 // A query may ask for a notification (ReadMode::wants_notification). The node that serves it
 // records the sender, and sends one notification after the group's next entry. The sender then
@@ -81,8 +81,8 @@ class Notifications final : private state::AppliedListener {
   Listeners& listeners_;
   Send send_;
   std::map<GroupId, std::set<NodeId>> promised_;
-  // The groups for which notifications are accepted. A group is never removed, because several
-  // queries and notifications for it may be in flight.
+  // The groups about whose next entry this node has asked a peer to notify it. A group is never
+  // removed, because several queries and notifications for it may be in flight.
   std::set<GroupId> expected_;
   bool is_listening_ = false;
 };
@@ -131,7 +131,8 @@ class Requests final : private ForwardRoutes, private Pacer::Host {
   // Forwards a read to the leader, because the local replica cannot get a read index, for example
   // because it was removed.
   void hand_on(GroupId id, WaitingRead waiting);
-  // Called when a former leader knows the outcomes of all commands that it had in flight.
+  // A former leader holds back the group's queued commands until it knows whether its last
+  // proposals were committed. It then calls this function to resume forwarding them.
   void outcome_known(GroupId id) { forwarder_.go_on(id); }
 
   // ---- questions about a node -------------------------------------------------------------------
@@ -192,7 +193,8 @@ class Requests final : private ForwardRoutes, private Pacer::Host {
   void on_call(NodeId from, std::string_view bytes, rpc::Calls::Answer answer);
   void forward(std::unique_ptr<Forwarded> command);
   void send_notification(NodeId peer, GroupId id);
-  // The consistency with which the local replica serves a read; see Options::minority_reads.
+  // Returns the consistency for a local read: normally `asked`, but eventual if the group has had
+  // no leader for a while and Options::minority_reads allows stale reads.
   [[nodiscard]] state::ReadMode mode_of(GroupId id, state::ServiceId service,
                                         state::ReadMode asked) const;
 

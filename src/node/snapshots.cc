@@ -204,7 +204,7 @@ void SnapshotTaker::finished(Status status) {
 }
 
 // Called when a snapshot could not be written. The log is kept, and a later tick tries again. The
-// disk may be full, so free the spare WAL segments.
+// disk may be full, so free the preallocated, unused WAL segments.
 void SnapshotTaker::failed(const Status& status) {
   context_.retries.note("snapshot", status);
   storage_.wal().give_back_spares();
@@ -399,8 +399,8 @@ bool SnapshotInstaller::begin_restore(const raft::SnapshotMeta& meta) {
 void SnapshotInstaller::step() {
   Result<std::string> piece = reader_->read(offset_, context_.options.snapshot_step_bytes);
   if (!piece.ok()) {
-    // The read may have failed because an identical copy has replaced the snapshot file. Reopen the
-    // file and start over.
+    // If the same snapshot was received again, the new copy has replaced the file that is being
+    // read. So reopen the file and start over.
     if (++attempts_ < kRestoreAttempts && begin_restore(meta_)) {
       return;
     }

@@ -27,7 +27,8 @@ namespace quorate::node {
 class SnapshotSender;
 class Storage;
 
-// The base class of the three snapshot jobs. It holds their references to the node and the group.
+// The base class of SnapshotTaker, SnapshotSender and SnapshotInstaller. It holds their references
+// to the node and the group.
 class SnapshotJob {
  public:
   SnapshotJob(Context& context, Storage& storage, GroupTurn turn, GroupLog& log, GroupState& state)
@@ -58,7 +59,7 @@ class SnapshotTaker : private SnapshotJob {
   // True if snapshots cannot keep up: the group's log has grown to twice the size that triggers a
   // snapshot. Writes are then throttled (SnapshotBacklog).
   [[nodiscard]] bool is_behind() const { return is_behind_; }
-  // Aborts the snapshot in progress, because the machine is about to be replaced.
+  // Aborts the snapshot in progress, because the state machine is about to be replaced.
   void abandon() { stop(); }
   // Compacts the log if possible, and starts a snapshot if one is due.
   void tick(Instant now);
@@ -112,8 +113,8 @@ class SnapshotInstaller : private SnapshotJob {
  public:
   class Owner {
    public:
-    // Must abort the paused command, if there is one. Called before the snapshot replaces the state
-    // machine.
+    // Must abort any long command that has yielded to the event loop midway. Called before the
+    // snapshot replaces the state machine.
     virtual void stop_work() = 0;
     // Called when the restore ends. `restored` is an error if the state machine could not load the
     // snapshot.

@@ -11,6 +11,7 @@
 // are not logged. The following commands form the log entry, with each speculative one replaced by
 // its effects. The entry ends early if it is full, or if the speculation has run for kLongEnough.
 //
+// Invariants:
 //   1. The machine has applied the leader's whole log, and is unchanged afterwards.
 //   2. The entry is valid only in term(), at the index and timestamp of apply_context().
 //   3. The entry contains no speculative command.
@@ -50,8 +51,8 @@ class Speculation final : public state::LongWork, private state::Yielder {
 
   // REQUIRES: `yielder` is not null.
   void run(state::Yielder* yielder) override;
-  // Aborts the running speculative command, as its time limit would. Returns false if there is
-  // none.
+  // Aborts the running speculative command, such as a script after SCRIPT KILL, as if it had timed
+  // out. Returns false if none is running.
   [[nodiscard]] bool stop_command();
   // Ends the speculation as soon as possible. Its results must not be used.
   void cancel() { is_cancelled_ = true; }
@@ -79,8 +80,8 @@ class Speculation final : public state::LongWork, private state::Yielder {
   };
 
   [[nodiscard]] Extent extent() const;
-  // These functions process one command. They return false if the size or time limit was reached.
-  // The log entry then ends before this command.
+  // These functions process the next command of the batch. They return false if the log entry is
+  // full or the time budget (kLongEnough) is used up. The entry then ends before this command.
   [[nodiscard]] bool run_speculative(state::BatchCommand command);
   [[nodiscard]] bool add(const state::BatchCommand& command);
   [[nodiscard]] state::SpeculationResult speculate(const state::BatchCommand& command);

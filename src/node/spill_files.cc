@@ -87,8 +87,8 @@ class SpillFiles::Area final : public state::SpillArea {
   std::map<uint64_t, std::unique_ptr<env::File>> open_;
 };
 
-// Removes the spill files that an earlier process left behind. Errors are ignored: a leftover file
-// wastes space, but its old bytes are never read.
+// Removes the files into which an earlier process has moved data from memory. Errors are ignored: a
+// leftover file wastes space, but its old bytes are never read.
 SpillFiles::SpillFiles(env::Disk& disk, uint64_t memory_bytes_max)
     : disk_(disk), budget_{.bytes_max = memory_bytes_max} {
   const Result<std::vector<std::string>> root = disk_.list("");

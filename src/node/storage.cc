@@ -91,7 +91,7 @@ Result<Identity> decode_identity(std::string_view bytes) {
 
 namespace {
 
-// Returns the raw bytes of one copy, or nothing if the file does not exist.
+// Returns the raw bytes of one copy of the identity file, or nothing if that copy does not exist.
 Result<std::optional<std::string>> read_copy(env::Disk& disk, const Copy& copy) {
   const Result<std::vector<std::string>> names = disk.list("");
   RETURN_IF_ERROR(names);
@@ -229,8 +229,8 @@ Status Storage::open_identity() {
   return Status::success();
 }
 
-// The snapshots are opened first, because WAL recovery needs to know the members of a damaged
-// group, and the membership may be stored only in a snapshot.
+// The snapshots are opened first. The recovery of a damaged log depends on the group's membership,
+// which may be stored only in a snapshot.
 Result<wal::Wal::Opened> Storage::open_log(env::Clock& clock, const wal::Options& options) {
   Result<std::unique_ptr<wal::SnapshotStore>> store =
       wal::SnapshotStore::open(disk_, context_.options.snapshot_directory);

@@ -107,7 +107,8 @@ class SnapshotBacklog {
   void on_snapshot_written(uint64_t bytes, Instant now);
 
   [[nodiscard]] bool is_any_behind() const { return !behind_.empty(); }
-  // The bytes per second that each group may add to its log; zero if there is no limit.
+  // Writes are throttled while snapshots cannot keep up with the log. Returns the bytes per second
+  // that each group may add to its log, or zero if there is no limit.
   [[nodiscard]] uint64_t write_rate_max(Instant now) const;
 
  private:

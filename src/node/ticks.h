@@ -58,7 +58,8 @@ class Ticks {
   // If the node is idle and no group needs ticks, the timer waits for the next heartbeat between
   // nodes.
   void arm(bool is_idle);
-  // Begins a tick. Returns false if the tick must be skipped because the process has stalled.
+  // Begins a tick. Returns false if the tick must be skipped because the process has stalled:
+  // heartbeats may be waiting unread, so timeouts could fire falsely.
   [[nodiscard]] bool begin();
   void tick_groups();
   // Returns true once per heartbeat interval, when the heartbeats between nodes are due.

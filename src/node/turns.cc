@@ -14,8 +14,8 @@ constexpr size_t kTurnsToFollow = 16;
 
 // Thousands of groups do not fit into the CPU caches, so while group `i` is processed, the groups
 // after it are prefetched. apply_committed() follows long chains of pointers, and a pointer can
-// only be followed once it has been fetched. So each call prefetches one more level for each of the
-// next few groups.
+// only be followed once it has been fetched. So a group is prefetched in stages: each time `i` gets
+// one closer to it, the next object in its chain is prefetched.
 void prefetch_for_apply(const std::vector<Group*>& groups, size_t i) {
   if (groups.size() < kWorthFetching) {
     return;
@@ -74,9 +74,9 @@ void Turns::forget(Group& group) {
   }
 }
 
-// If too many groups have work to fit into the CPU caches (`crowded`), they are processed in
-// blocks, and each block is finished while it is still cached. Otherwise all groups first do their
-// replication work, which peers are waiting for, and only then apply entries.
+// `crowded` means that the busy groups do not all fit into the CPU caches. They are then processed
+// a few at a time (a block), and each block is finished while it is still cached. Otherwise all
+// groups first do their replication work, which peers are waiting for, and only then apply entries.
 void Turns::advance(bool crowded) {
   crowded_ = crowded;
   turning_.swap(dirty_);
@@ -155,8 +155,9 @@ void Turns::apply_committed() {
   settling_.clear();
 }
 
-// Called after a block of groups has applied its entries. Their callbacks may have submitted new
-// requests, which are proposed now, while the groups are still in the CPU caches.
+// When many groups are busy, they are processed a few at a time. Called after such a block has
+// applied its entries. Their callbacks may have submitted new requests, which are proposed now,
+// while the groups are still in the CPU caches.
 void Turns::go_on() {
   again_.swap(dirty_);
   for (size_t i = 0; i < again_.size() && parts_.failure.ok(); ++i) {
@@ -202,8 +203,9 @@ void Turns::release_held() {
     }
     held_.clear();
   } else if (hold_timer_ == env::TimerId::kNone) {
-    // To batch their proposals, these groups wait until the groups that proposed earlier have
-    // applied their entries. A group without a quorum never does, so a timer limits the wait.
+    // The groups in held_ delay their proposals to get larger batches. They wait until the groups
+    // that proposed earlier have applied their entries. A group without a quorum never does, so a
+    // timer limits the wait.
     hold_timer_ = context_.timer.start(now + Rounds::kWorthWaiting, [this] {
       hold_timer_ = env::TimerId::kNone;
       release_held();

@@ -162,9 +162,9 @@ class Listeners {
   // Sets the function that is called, at the end of an iteration of the event loop, for each group
   // whose role, leader or configuration has changed. Changes are queued until an observer is set.
   void set_observer(UniqueFunction<void(GroupId)> observer) { observer_ = std::move(observer); }
-  // Registers a function to be called when the node learns how many groups and partitions its
-  // cluster has. The functions are called in the order of registration. To unregister, pass the
-  // same `owner` to forget_size().
+  // A node that starts with an empty data directory learns from its peers how many groups and
+  // partitions the cluster has. This registers a function to be called then. The functions are
+  // called in the order of registration. To unregister, pass the same `owner` to forget_size().
   void on_size(const void* owner, UniqueFunction<void()> changed) {
     size_listeners_.emplace_back(owner, std::move(changed));
   }
@@ -254,8 +254,8 @@ class Rounds {
   [[nodiscard]] bool holds() const {
     return usual_ < kWorthWaiting && (just_ended_ || (!gathering_ && under_way(now_)));
   }
-  // Returns true if groups should hold back their proposals in the next iteration of the event loop
-  // (see holds()).
+  // Returns true if groups should delay their proposals in the next iteration of the event loop,
+  // because a replication round is in progress and is expected to end soon.
   [[nodiscard]] bool will_hold(Instant now) const {
     return usual_ < kWorthWaiting && under_way(now);
   }
@@ -343,18 +343,18 @@ class Turns {
   void mark_dirty(Group& group);
   // Like mark_dirty(), for a group that was restored from a snapshot. Also notifies the listeners.
   void note_restored(Group& group);
-  // Removes the group from all lists.
+  // Drops all pointers to the group. Must be called when a group is destroyed.
   void forget(Group& group);
-  // Calls work() and apply_committed() of all dirty groups. If `crowded` (see is_crowded()), the
-  // groups are processed in blocks that are small enough to fit into the CPU caches.
+  // Calls work() and apply_committed() of all groups that mark_dirty() has scheduled. If there are
+  // many (`crowded`), they are processed in blocks that fit into the CPU caches.
   void advance(bool crowded);
 
   // Returns true if the group should hold back its proposals until the current WAL flush or
   // replication round ends, to collect a larger batch. The group is then marked dirty again when
   // the wait is over.
   [[nodiscard]] bool hold(Group& group);
-  // Reschedules the groups that hold() has delayed, if their wait is over. It is called after each
-  // iteration of the event loop, each flush and each heartbeat interval.
+  // Reschedules the groups that hold() has delayed, if the flush or replication round no longer
+  // holds them back. Called after each event loop iteration, flush and heartbeat interval.
   void release_held();
   [[nodiscard]] Rounds& rounds() { return rounds_; }
 

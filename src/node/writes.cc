@@ -12,11 +12,12 @@
 namespace quorate::node {
 namespace {
 
-// How far writes may run ahead of the rate limit. A throttled batch is only retried at the group's
-// next tick, so the allowance covers two tick intervals.
+// Any voter can limit its group's write rate. This is how far writes may run ahead of that limit. A
+// throttled batch is only retried at the group's next tick, so the allowance covers two tick
+// intervals.
 constexpr Duration kThrottleBurst = Duration::millis(100);
-// The maximum delay that the rate limiter imposes after one batch, however large the batch is. A
-// longer delay could make the clients of the next batch time out.
+// The maximum delay that the group's write rate limit imposes after one batch, however large the
+// batch is. A longer delay could make the clients of the next batch time out.
 constexpr int64_t kThrottleMicrosMax = 1'000'000;
 
 }  // namespace
@@ -38,8 +39,9 @@ void Writes::propose_batches(const Expiry& expiry, Instant now) {
   if (speculation_ != nullptr) {
     advance_speculation();
     if (speculation_ == nullptr) {
-      // The speculative execution has produced nothing to log. Fail the commands that timed out
-      // while it ran, and return, so that reads are served before the next execution begins.
+      // The speculative execution has produced nothing to log, as with a read-only script. Fail the
+      // commands that timed out while it ran, and return, so that reads are served before the next
+      // execution begins.
       return sweep(now);
     }
   }
@@ -81,8 +83,8 @@ bool Writes::propose_next(const Expiry& expiry, Instant now) {
       return false;
     }
   }
-  // A batch that needs speculative execution must wait until that execution has finished. The
-  // execution may not even have begun, because the whole log must be applied first.
+  // The leader must run commands such as scripts before it can log their effects. Wait if that run
+  // has not finished, or has not begun because the log is not fully applied yet.
   if (speculation_ != nullptr ? !speculation_->is_over() : proposals_.next_is_speculative()) {
     return false;
   }
@@ -115,8 +117,9 @@ bool Writes::propose_next(const Expiry& expiry, Instant now) {
   return true;
 }
 
-// A batch whose speculative execution has begun is never throttled, because the group can log no
-// other command until that batch is proposed.
+// Returns true if the next batch must wait because of the group's write rate limit. A batch that
+// the leader is already executing speculatively, such as a script, never waits: the group can log
+// no other command until that batch is proposed.
 bool Writes::check_throttle(Instant now) {
   is_throttled_ = paid_at_ > now + kThrottleBurst && speculation_ == nullptr &&
                   peers_.write_rate_max(log_.raft().config()) != 0;
@@ -167,10 +170,10 @@ void Writes::propose_due(Expiry& expiry, Instant now) {
   }
 }
 
-// Fails the pending commands that have timed out. If this changes the oldest batch, the batch's
-// cache invalidations and speculative execution must be redone. batches_taken() detects such a
-// change. The number of pending commands would not, because the callback of a failed command may
-// add a new command at once.
+// Fails the pending commands that have timed out. The oldest batch may already have been prepared
+// for proposing, by invalidating caches or running its scripts. If that batch loses a command, the
+// preparation must be redone. batches_taken() detects this; the number of pending commands would
+// not, because the callback of a failed command may add a new one.
 void Writes::sweep(Instant now) {
   const uint64_t taken = proposals_.batches_taken();
   proposals_.sweep(now, speculation_ != nullptr && !speculation_->is_over());
@@ -215,7 +218,8 @@ void Writes::leave_round() {
 
 // ---- speculation --------------------------------------------------------------------------------
 
-// A speculative execution can only begin when the leader has applied its whole log. That takes at
+// The leader runs commands such as scripts before it logs their effects (speculative execution).
+// They must see all earlier writes, so the leader must first apply its whole log. That takes at
 // most one replication round, because no later batch is proposed meanwhile.
 bool Writes::may_begin_speculation(const Expiry& expiry) const {
   return proposals_.next_is_speculative() && speculation_ == nullptr && log_.leads() &&
@@ -244,9 +248,9 @@ void Writes::advance_speculation() {
   }
 }
 
-// Splits the batch after its speculative execution. The commands at the front that changed nothing
-// need no log entry, and get their responses here. The commands whose effects are in
-// speculation_->entry() become the next batch to propose.
+// Splits a batch, for example of scripts, after the leader has run it speculatively. The commands
+// at the front that changed nothing need no log entry, and get their responses here. The commands
+// whose effects are in speculation_->entry() become the next batch to propose.
 void Writes::answer_speculative() {
   std::vector<std::string> answers = speculation_->take_answers();
   proposals_.cut_next(answers.size() + speculation_->entry_commands());
@@ -266,10 +270,10 @@ void Writes::answer_speculative() {
       });
 }
 
-// Delivers the result of a read-only script when the leader has no lease. A quorum must first
-// confirm the leadership, so this function issues an empty linearizable query. When the query
-// completes, `answer` is sent if this node still leads in the same term. If not, the script runs
-// again.
+// Delivers the result of a read-only script when the leader has no lease. The result could be stale
+// if this node was deposed. A quorum must first confirm the leadership, so this function issues an
+// empty linearizable query. When the query completes, `answer` is sent if this node still leads in
+// the same term. If not, the script runs again.
 //
 // The query's callback may outlive this replica, because the query may be forwarded to a new
 // leader.

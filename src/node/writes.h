@@ -50,7 +50,7 @@ class Writes final : private state::AnswerSink {
         proposals_(parts.log.id(), context.options.id) {}
 
   // ---- proposing --------------------------------------------------------------------------------
-  // Adds the command to the open batch.
+  // Adds the command to the batch that is being collected. Each batch becomes one log entry.
   void add(const state::Command& command, state::Done&& done, Instant deadline);
   // Proposes the queued batches in order, until one has to wait, for example for the write
   // throttle.
@@ -69,9 +69,9 @@ class Writes final : private state::AnswerSink {
   // results to the waiting callers; in that case, call end_entry() once the entry is fully applied.
   [[nodiscard]] state::AnswerSink* begin_entry(const raft::Entry& entry);
   void end_entry();
-  // The groups of a node replicate in shared rounds (Rounds in turns.h). Returns true once this
-  // group has applied the entry that it proposed in its round. The caller must call leave_round()
-  // when this returns true, and whenever the replica's role changes.
+  // The groups of a node propose together, in rounds, to share syncs and frames (Rounds in
+  // turns.h). Returns true once this group has applied the entry that it proposed in its round. The
+  // caller must call leave_round() then, and whenever the replica's role changes.
   [[nodiscard]] bool is_round_over() const { return round_ != 0 && state_.applied() >= round_end_; }
   void leave_round();
   [[nodiscard]] Proposals& proposals() { return proposals_; }
@@ -82,22 +82,22 @@ class Writes final : private state::AnswerSink {
 
   // ---- speculation ------------------------------------------------------------------------------
   [[nodiscard]] bool may_begin_speculation(const Expiry& expiry) const;
-  // Returns the speculative execution of the next batch (speculation.h), or null if none has
-  // started. The object exists until the batch is proposed or the execution is discarded.
+  // The leader runs a batch with a script before proposing it (speculation.h). Returns that
+  // execution, or null if none has started. It exists until it is proposed or discarded.
   [[nodiscard]] Speculation* speculation() const { return speculation_.get(); }
-  // Discards the speculative execution. If the execution is paused, call GroupState::stop() first
-  // to abort it.
+  // Discards speculation(). If it is paused in the middle of a command, call GroupState::stop()
+  // first to abort that command.
   void forget_speculation() { speculation_.reset(); }
 
  private:
   void on_answer(size_t ordinal, const Status& status, std::string_view answer) override;
   // Proposes the oldest batch. Returns false if it has to wait or was refused.
   [[nodiscard]] bool propose_next(const Expiry& expiry, Instant now);
-  // Updates is_throttled() for the next batch, and returns it.
+  // Returns true if the next batch must wait for the write rate limit. Updates is_throttled().
   [[nodiscard]] bool check_throttle(Instant now);
   void charge_throttle(size_t bytes, Instant now);
-  // Runs the speculative execution for one time slice. An execution that was cancelled, or that
-  // finished with nothing to write to the log, is discarded.
+  // Continues to execute the next batch ahead of its proposal (see speculation()), for one time
+  // slice. The execution is discarded if it was cancelled, or has finished with nothing to log.
   void advance_speculation();
   void answer_speculative();
   void answer_after_round(const state::BatchCommand& command, std::string answer, state::Done done,

@@ -53,20 +53,20 @@ class Disk final : public env::Disk {
   void rename_durably(const std::string& source, const std::string& target,
                       RenameDone done) override;
 
-  // The engine in use, which may differ from the requested one.
+  // The engine in use. It differs from the requested one if the kernel forbids io_uring.
   [[nodiscard]] EngineKind engine() const { return kind_; }
   [[nodiscard]] const Engine::Counters& counters() const { return engine_->counters(); }
 
  private:
-  // A large unlinked file whose space is being freed gradually.
+  // A large unlinked file. Its space is freed gradually, so as not to stall the disk.
   struct Leaving {
     int descriptor;
     uint64_t size;
   };
 
   Disk(Loop& loop, int root, int lock);
-  // Frees one more piece of the oldest removed file by truncating it, and schedules the next call
-  // after a pause.
+  // Freeing a large file at once would stall the disk. This truncates the oldest removed file by
+  // one more piece, and schedules the next call after a pause.
   void give_back();
 
   Loop& loop_;

@@ -241,9 +241,10 @@ bool FileState::lay_batch() {
   return true;
 }
 
-// If the direct write has to be repeated, the data is taken from our own aligned copy (`past`). The
-// caller's buffers cannot be used, because they may have been freed if the File was destroyed
-// meanwhile.
+// Completes the direct write that lay_batch() has prepared. `result` is the number of bytes
+// written, or -errno. A short or failed write (except for EIO) is repeated as an ordinary write
+// with a sync. That uses our own copy of the data (`past`), because the caller's buffers may have
+// been freed if the File was destroyed meanwhile.
 Status FileState::finish_laid(int result) {
   laid = false;
   if (result == static_cast<int>(past.bytes().size())) {

@@ -80,8 +80,8 @@ class Direct {
   // `offset` from the file into `out`. This function copies the overlapping part of the write into
   // `out`, and returns the new number of valid bytes there.
   [[nodiscard]] size_t show(uint64_t offset, std::span<char> out, size_t filled) const;
-  // Invalidates the cached copy of the last block. Call it when the copy may be stale, such as
-  // after a buffered write or a truncation.
+  // A direct write must cover whole blocks, so the last block written is cached for the next write.
+  // This invalidates that copy. Call it after a buffered write, a truncation or a similar change.
   void forget() { knows_end_ = false; }
   // Frees the buffer and closes the O_DIRECT descriptor. The next direct write recreates both.
   void release();

@@ -105,7 +105,7 @@ class Link final : public std::enable_shared_from_this<Link> {
   // "host:port" of the other end.
   [[nodiscard]] std::string address() const;
   [[nodiscard]] size_t queued_bytes() const { return queued_bytes_; }
-  // Returns true if the link has ever received data. The value is only updated by tick().
+  // Returns true if the link is known to work, because it has received data. Updated by tick().
   [[nodiscard]] bool proven() const { return proven_; }
   // Returns true if TLS is off, or if the peer's certificate was issued for `node`.
   [[nodiscard]] bool is_certified_as(NodeId node);

@@ -134,9 +134,10 @@ class Net::Core final : public LinkOwner {
   // Accepted connections whose peer has not yet identified itself.
   std::vector<std::shared_ptr<Link>> greeting_;
   bool accepting_ = false;
-  // True once this process has had a working link and no peer has rejected it for a while. The
-  // process then counts as the rightful user of its node number. If a peer later reports that
-  // number as a duplicate, the links to the other peers stay open.
+  // Two processes may be started with the same node number by mistake. This flag is true once this
+  // process has had a working link and no peer has rejected it for a while. The process then counts
+  // as the rightful user of its node number. If a peer later reports that number as a duplicate,
+  // the links to the other peers stay open.
   bool settled_ = false;
   std::shared_ptr<asio::ssl::context> tls_;
   std::vector<std::shared_ptr<Link>> unflushed_;
@@ -320,7 +321,8 @@ std::optional<LinkEnd> Net::Core::check(Link& link, const Hello& hello) const {
   return std::nullopt;
 }
 
-// Decides which of two connections to keep. Both ends reach the same decision.
+// Two nodes can get a second connection, for example if both dial at once. Decides which to keep.
+// Both ends reach the same decision.
 bool Net::Core::newer_wins(const Link& older, const Link& newer, const Hello& hello) const {
   const bool same_dialler = older.dialled() == newer.dialled();
   const bool lower_dialled = newer.dialled() == (options_.self < hello.from);

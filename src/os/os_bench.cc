@@ -121,8 +121,8 @@ void bench_engine(const std::string& directory, Disk::EngineKind engine, size_t 
   print(name + ", CPU per sync", micros(own_cpu() - cpu) / static_cast<double>(times.size()), "us");
 }
 
-// Measures a write and a sync that are submitted as two linked io_uring entries. The disk engine
-// does not work this way, and this measurement is there for comparison.
+// Measures a write and a sync that are submitted together, as two linked io_uring entries. Our disk
+// engine does not link them, so this shows what linking would gain.
 void bench_linked(const std::string& directory) {
   const std::string path = directory + "/linked";
   const int file = ::open(path.c_str(), O_RDWR | O_CREAT | O_CLOEXEC, 0644);

@@ -25,15 +25,16 @@ class SyncPace {
   // The longest sync that counts as fast. In this time, the event loop could handle a few hundred
   // requests.
   static constexpr Duration kFastMax = Duration::micros(400);
-  // A sync that takes at least this long counts as a disk stall, and resets the disk's score (see
-  // kProofs) to zero. The value is above the normal delay of queueing behind other syncs.
+  // The disk has a score that rises with each fast sync (see kProofs). A sync that takes at least
+  // this long is a stall, and resets the score. Normal queueing behind other syncs takes less.
   static constexpr Duration kStallMin = Duration::millis(2);
   // A sync may block the loop only if the disk's score is at least this. Each fast sync adds one
   // point, so this many fast syncs are needed after startup and after a stall.
   static constexpr int kProofs = 32;
-  // The upper limit of the disk's score, to which each fast sync adds one point.
+  // The upper limit of the disk's score (see kProofs), so that a long series of fast syncs cannot
+  // outweigh recent slow ones.
   static constexpr int kProofsMax = 64;
-  // A slow sync subtracts this many points from the score.
+  // A sync that takes longer than kFastMax subtracts this many points from the disk's score.
   static constexpr int kProofsPerSlow = 8;
 
   [[nodiscard]] static constexpr bool small(size_t batch_bytes) {
@@ -42,8 +43,8 @@ class SyncPace {
   [[nodiscard]] bool may_block(size_t batch_bytes) const {
     return proofs_ >= kProofs && small(batch_bytes);
   }
-  // Records how long the sync of a small batch took. Large batches must not be reported, because
-  // they are slow even on a fast disk.
+  // Updates the disk's score with the sync time of a small batch. Large batches must not be
+  // reported, because they are slow even on a fast disk.
   void took(Duration duration) {
     if (duration >= kStallMin) {
       proofs_ = 0;

@@ -175,8 +175,8 @@ void UringEngine::start(const std::shared_ptr<FileState>& file, bool alone) {
   ++counters_.syncs;
   file->sync_began = loop_.clock().now();
   file->small = SyncPace::small(bytes);
-  // Do not block the event loop while network messages wait to be sent, because they would be
-  // delayed until the sync has finished.
+  // A short sync is cheaper as a blocking call than through the ring (see SyncPace). But do not
+  // block while network messages wait to be sent, because the sync would delay them.
   if (in_loop_ && alone && pace_.may_block(bytes) && !loop_.awaits(Loop::Phase::kSend)) {
     sync_in_loop(file);
   } else {

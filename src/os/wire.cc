@@ -25,8 +25,9 @@ constexpr size_t kRoomBytesMin = 16 * 1024;
 // reallocation.
 constexpr size_t kGrownBytesMax = 1024 * 1024;
 
-// The two highest bits of the size field say whether this is a whole frame, a part, or the last
-// part (enum Piece). The fourth bit pattern, kNoPiece, is invalid.
+// A long frame is sent in parts, so that short frames can go between them. The two highest bits of
+// the size field say whether this is a whole frame, a part, or the last part (enum Piece). The
+// fourth bit pattern, kNoPiece, is invalid.
 constexpr uint32_t kSizeMask = (1u << 30) - 1;
 constexpr uint32_t kNoPiece = 1u << 30;
 

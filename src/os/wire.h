@@ -11,7 +11,7 @@
 // The dialling side sends a hello as soon as the connection is established (inside TLS, if that is
 // on), and gets one back; then frames follow. The crc of a hello covers everything before it; that
 // of a frame covers the size and the bytes. A frame of size 0 is a keepalive. All numbers are
-// little-endian.
+// little-endian. `other` is normally empty (see Hello::other).
 //
 // This code does no I/O: it only converts between bytes and frames.
 #pragma once
@@ -41,8 +41,8 @@ struct Hello {
   uint64_t process = 0;  // random for each start; tells two processes with one node number apart
   NodeId from;
   NodeId to;
-  // Normally empty. Set to reject the connection when two processes claim the same node number. It
-  // is the address of the process that the sender is already connected to as node `to`.
+  // Normally empty. If the sender is already connected to another process that claims to be node
+  // `to`, it rejects this connection by putting the address of that process here.
   std::string other = {};
   bool operator==(const Hello&) const = default;
 };
@@ -75,7 +75,7 @@ class FrameBuffer {
   [[nodiscard]] std::span<char> space();
   void filled(size_t size);
   // waiting() returns the unread bytes, and consume() drops the first `size` of them. They are used
-  // to read the hello, which precedes the frames.
+  // to read the handshake message (Hello), which precedes the frames.
   [[nodiscard]] std::string_view waiting() const { return {bytes_.get() + begin_, end_ - begin_}; }
   void consume(size_t size);
 

@@ -308,8 +308,8 @@ void Configs::reset(Index base, Config config) {
 }
 
 // Recomputes the configurations in all_ from position `first` on, by applying each change to the
-// configuration before it. An invalid change leaves the configuration as it was. Elements marked
-// `stated` already have their configuration, and are skipped.
+// configuration before it. An invalid change leaves the configuration as it was. An element is
+// skipped if its log entry contained the resulting configuration (`stated`).
 void Configs::replay(size_t first) {
   ASSERT(first > 0 && first <= all_.size());
   for (size_t i = first; i < all_.size(); ++i) {

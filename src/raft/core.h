@@ -51,8 +51,9 @@ struct Follower {
   // The leader numbers its heartbeat broadcasts ("rounds"). This is the first such number that this
   // process has received from the leader, or zero.
   uint64_t first_round = 0;
-  // True once the leader has reported that a quorum answered a round after `first_round`. This
-  // proves that the leader is not deposed; see end_suspicion().
+  // True once the leader has reported that a quorum answered a round after `first_round`. A replica
+  // that has lost data may have forgotten a newer term, so it needs this proof that the leader is
+  // not deposed; see end_suspicion().
   bool vouched = false;
   std::vector<AskedRead> reads;
 };
@@ -108,8 +109,8 @@ struct Receiving {
   bool last = false;
 };
 
-// A peer's request for entries that it has lost. The request waits here while the entries are read
-// from disk.
+// A peer's request for copies of entries that are damaged on its own disk. The request waits here
+// while the entries are read from disk.
 struct Serving {
   NodeId peer;
   Index first;
@@ -309,7 +310,7 @@ struct Node::Core {
   bool state_dirty = false;  // the term or vote has changed since the last Ready
   bool pump_due = false;     // the leader may have entries or a snapshot chunk to send
   // A leader whose log lacks an entry that is committed here, and the term in which this replica
-  // noticed it. See doubt_leader().
+  // noticed it. This can happen after a disk was restored from an old copy; see doubt_leader().
   NodeId doubted_leader;
   Term doubted_in;
   // `suspect` means that disk damage may have lost acknowledged entries. `diverged` means that a
@@ -318,8 +319,8 @@ struct Node::Core {
   bool suspect = false;
   bool diverged = false;
   bool retired = false;  // the log can no longer be applied, so the replica must not lead
-  // True while the flag `suspect` (the replica may have lost entries) is still set on disk. If the
-  // replica restarted now, that flag would prevent it from voting.
+  // The on-disk copy of `suspect`, which is cleared later than the flag in memory. While it is set,
+  // the replica could not vote after a restart, so a membership change must not rely on its vote.
   bool kept_suspect = false;
   uint8_t late_votes = 0;  // recent votes that came after the election had timed out
   Instant late_vote_at;    // arrival of the last late vote

@@ -104,7 +104,7 @@ bool Node::Core::lacks_committed(const Append& append) const {
 // snapshot's term, so only a higher `at` proves a conflict. If the local log has unreadable entries
 // (holes), the result is always false, because their recorded terms may be guesses.
 bool Node::Core::contradicts(Index index, Term at) const {
-  // A leader sends term zero for an entry that it has compacted.
+  // A leader that has compacted an entry no longer knows its term, and sends zero instead.
   const bool is_known = at != Term() || index == Index();
   if (!is_known || index > std::min(commit, log.last()) || log.has_holes()) {
     return false;
@@ -155,10 +155,10 @@ void Node::Core::accept(Append& append) {
   end_suspicion();
 }
 
-// Rejects an append. The response has a hint, which lets the leader skip a whole term per
-// rejection: the last index at which this log may still match the leader's. The hint names the last
-// entry whose term is at most `append.previous_term`. It is below the commit index only if this
-// replica has lost entries.
+// Rejects an append. The response has a hint that tells the leader where to retry: this log's last
+// entry whose term is at most `append.previous_term`. Later entries cannot match, so the leader can
+// skip a whole term per rejection. The hint is below the commit index only if this replica has lost
+// entries.
 void Node::Core::refuse(NodeId from, const Append& append) {
   Index hint = std::min(append.previous.previous(), log.last());
   if (append.previous <= log.last()) {
@@ -200,8 +200,9 @@ void Node::Core::follow_commit(Index leader_commit) {
 
 void Node::Core::on_heartbeat(NodeId from, const Heartbeat& beat) {
   if (from == doubted_leader) {
-    // This leader lacks an entry that is committed here. If it has nevertheless committed an entry
-    // of its own term, a majority follows its history, and this replica is the one that diverged.
+    // This leader lacks an entry that is committed here, because some disk was restored from an old
+    // copy. If the leader has nevertheless committed an entry of its own term, a majority follows
+    // its history, and this replica is the one that diverged.
     diverged = diverged || (doubted_in == term && beat.commit_term == term);
     return;
   }
@@ -292,7 +293,8 @@ void Node::Core::on_read_index_answer(NodeId from, const ReadIndexAnswer& answer
   }
 }
 
-// A forwarded read expires if the request or the response was lost.
+// A follower asks the leader for the index of each linearizable read (ReadIndex). Fails the reads
+// that have had no response in time, for example because a message was lost.
 void Node::Core::expire_reads() {
   auto* follower = std::get_if<Follower>(&role);
   if (follower == nullptr) {

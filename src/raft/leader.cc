@@ -134,9 +134,10 @@ void Node::Core::heartbeat(Progress& peer, uint64_t round, bool quiet) {
   }
   Heartbeat beat;
   beat.commit = commit;
-  // commit_term lets a follower detect that its committed entries conflict with the leader's log
-  // (see doubt_leader()). Such a follower stops responding, so the leader sees it as lagging or is
-  // probing it. Other followers do not need commit_term.
+  // If a disk was restored from an old copy, a follower's committed entries can conflict with the
+  // leader's log. commit_term lets the follower detect that (see doubt_leader()). Such a follower
+  // stops responding, so the leader sees it as lagging or is probing it. Other followers do not
+  // need commit_term.
   if (peer.match < commit || peer.flow != Flow::kReplicate) {
     beat.commit_term = log.term_at(commit);
   }
@@ -249,13 +250,13 @@ bool Node::Core::may_go_quiet() const {
       !leader.transfer.target.none() || !leader.reads.empty()) {
     return false;
   }
-  // Do not stop heartbeats again until a quorum has responded since they resumed. Resuming them
-  // (wake()) resets each peer's last-heard time. So without this check, an isolated leader could
-  // stop and resume its heartbeats for ever and never step down.
+  // An idle leader stops its heartbeats, and resuming them (wake()) resets each peer's last-heard
+  // time. So a quorum must respond before they stop again. Otherwise an isolated leader could stop
+  // and resume for ever, and never step down.
   if (leader.settled_round < leader.waking_round) {
     return false;
   }
-  // Do not wait for disconnected followers to catch up, since they may be down for a long time.
+  // Heartbeats may stop even if a disconnected follower lags, since it may be down for a long time.
   // on_link() resumes the heartbeats when a follower reconnects.
   const Duration recently = timeout_min * timeout_factor();
   return now - quorum_heard() < recently &&
@@ -418,8 +419,9 @@ void Node::Core::count_commit() {
   }
 }
 
-// Removes the entries through `last` from `uncommitted_bytes`, which makes room for new proposals.
-// They are committed and durable here, so they no longer have to stay in memory.
+// A leader refuses proposals while too many bytes are uncommitted. Removes the entries through
+// `last` from that count (`uncommitted_bytes`). They are committed and durable here, so they no
+// longer have to stay in memory.
 void Node::Core::settle_entries(Index last) {
   Leader& leader = lead();
   for (Index i = std::max(leader.settled.next(), log.cached_from()); i <= last; ++i) {

@@ -13,9 +13,9 @@ namespace {
 
 // Estimated size of an entry without its payload.
 constexpr size_t kEntryOverheadBytes = 64;
-// The maximum number of unfinished disk writes that points_ tracks. At this limit, a new write is
-// merged into the last record. The entries of both writes then count as durable only when the new
-// write completes.
+// points_ records how far the log will be durable after each unfinished disk write. At this number
+// of records, a new write is merged into the last one. The entries of both writes then count as
+// durable only when the new write completes.
 constexpr size_t kPointsMax = 1024;
 
 bool overlaps(const Hole& hole, Index first, Index last) {
@@ -291,8 +291,9 @@ void Log::on_persisted(uint64_t number) {
 
 Index Log::durable() const { return std::min(persisted_, whole()); }
 
-// A repaired entry (lost on disk, then resent by a peer) counts as readable once hand_over() has
-// passed it on to be written. In contrast, whole() counts the entry only when it is durable.
+// Returns how far the log can be read after `applied` without reaching a lost entry. A repaired
+// entry (lost on disk, then resent by a peer) counts as readable once hand_over() has passed it on
+// to be written. In contrast, whole() counts the entry only when it is durable.
 Index Log::readable_after(Index applied) const {
   Index end = last_;
   for (const Hole& hole : holes_) {
@@ -333,7 +334,7 @@ void Log::lose(Hole hole) {
   if (hole.first > hole.last) {
     return;
   }
-  // Merge with all overlapping or adjacent holes, so that the holes stay disjoint.
+  // Keep the holes (ranges of lost entries) disjoint: merge with all that overlap or are adjacent.
   std::erase_if(holes_, [&](const Hole& other) {
     if (!overlaps(other, hole.first.previous(), hole.last.next())) {
       return false;

@@ -7,8 +7,8 @@
 //   snap-   entries in the WAL;    entries in memory       entries only
 //   shot    only terms in memory   and in the WAL          in memory
 //
-// The class does no I/O. It hands new entries to its caller in numbered Readys; `taken` is the last
-// entry handed out. The caller writes them to the WAL and reports each Ready's number when its
+// The class does no I/O. It hands new entries to its caller in numbered batches; `taken` is the
+// last entry handed out. The caller writes them to the WAL and reports each batch's number when its
 // write is durable, which advances `persisted`. A write does not count for entries that were
 // truncated while it was in progress. For example, if entry 7 of term 2 is replaced by entry 7 of
 // term 3, completing the write of the old entry does not mark the new entry as durable.
@@ -36,12 +36,12 @@ namespace quorate::raft {
 // - If the entries after the snapshot have a smaller term than the snapshot, they are dropped.
 //   Terms never decrease along a log, so such entries come from a log that the snapshot replaced.
 // - If there is a gap between the snapshot and the log, or the log ends before the saved commit
-//   index, entries were lost. `tail_suspect` is then set.
+//   index, entries were lost. `tail_suspect` is then set, which keeps the replica from voting.
 [[nodiscard]] Restored mended(Restored restored);
 
 class Log {
  public:
-  // REQUIRES: `restored` comes from mended().
+  // REQUIRES: mended() has made the recovered state `restored` consistent.
   explicit Log(const Restored& restored);
 
   [[nodiscard]] Index base() const { return base_; }
@@ -73,13 +73,13 @@ class Log {
   void evict(Index applied, size_t bytes_max);
 
   // ---- durability ---------------------------------------------------------------------------
-  // Returns true if some entries still have to be handed out in a Ready, to be written to disk.
+  // Returns true if some entries have not yet been handed to the caller to be written to disk.
   [[nodiscard]] bool untaken() const { return taken_ < last_ || !fills_.empty(); }
-  // Fills `entries` with the entries that the Ready with this number must write to disk. These are
-  // either one contiguous range of lost entries that peers have resent, or all new entries.
+  // Fills `entries` with the next batch to write to disk: either one contiguous range of lost
+  // entries that peers have resent, or all new entries. Pass `number` to on_persisted() afterwards.
   void hand_over(uint64_t number, Entries& entries);
-  // A variant of hand_over() for the fast path, which copies nothing. REQUIRES: only the newest
-  // entry remains to be written, and the caller already has a copy of it.
+  // Like hand_over(), but copies nothing. REQUIRES: only the newest entry remains to be written,
+  // and the caller already has a copy of it.
   void take_newest(uint64_t number);
   void on_persisted(uint64_t number);
   [[nodiscard]] Index persisted() const { return persisted_; }
@@ -131,9 +131,9 @@ class Log {
   Index persisted_;
   size_t head_ = 0;  // first live element of entries_, which is used as a queue
   size_t cached_bytes_ = 0;
-  // One Point for each Ready that is being written to disk. When the write of Ready `number`
-  // completes, the log is durable through index `last`. There are usually few points, so they are
-  // stored inline. That saves a cache miss per group when a node loops over many groups.
+  // One Point for each disk write in progress (see hand_over()). When write `number` completes, the
+  // log is durable through index `last`. There are usually few points, so they are stored inline.
+  // That saves a cache miss per group when a node loops over many groups.
   Few<Point, 2> points_;
   // The terms of all entries from base_ on, run-length encoded.
   Few<TermRun, 2> runs_;

@@ -246,7 +246,8 @@ class FieldMask {
   uint32_t bits_ = 0;
 };
 
-// Writes the fields whose bits are set: the short ones to `out`, everything else to `bytes`.
+// Writes the fields whose bits are set in the mask. Numbers are collected in the small buffer
+// `out`, which is flushed to the result, `bytes`, before each variable-length field.
 class FieldWriter {
  public:
   FieldWriter(uint32_t bits, Fields& out, std::string& bytes)
@@ -258,8 +259,8 @@ class FieldWriter {
       write(value);
     }
   }
-  // A boolean whose mask bit is kReject or higher is stored in the mask alone. For each lower bit
-  // that is set, the decoder expects a varint, so a boolean with such a bit also writes a 1.
+  // The mask bits from kReject up are flags without a value. Each lower bit announces a varint, so
+  // a boolean that uses such a bit must also write a 1.
   void operator()(Field field, bool value) {
     if (value && field < kReject) {
       out_.u8(1);
@@ -397,7 +398,8 @@ Result<Message> decode_message(const Buffer& frame) {
 
 namespace {
 
-// Writes a field unless it is zero. A field that is zero has no bit in the mask and takes no bytes.
+// Writes a field unless it is zero. A message starts with a bit mask of its nonzero fields, so a
+// zero takes no bytes.
 void put(uint64_t value, ShortMessage& out) {
   if (value != 0) {
     out.varint(value);

@@ -168,7 +168,7 @@ struct SnapshotAnswer {
   bool operator==(const SnapshotAnswer&) const = default;
 };
 
-// Asks any replica for entries that the sender has lost.
+// Asks any replica for copies of log entries that are damaged on the sender's disk.
 struct RepairRequest {
   static constexpr uint8_t kKind = 14;
   Index first;
@@ -215,8 +215,8 @@ void encode(const Message& message, std::string& out);
 // Payloads are slices of `frame`, not copies.
 [[nodiscard]] Result<Message> decode_message(const Buffer& frame);
 
-// Fast path: nearly all messages between busy replicas are one of the following two. They are
-// encoded exactly like the equivalent Message, but are cheaper to build.
+// Fast path: nearly all messages between busy replicas are a SingleAppend or an Acknowledgement.
+// They are encoded exactly like the equivalent Message, but are cheaper to build.
 
 // An Append with exactly one entry. The entry contains commands, has the index `previous` + 1, and
 // is from the sender's term.

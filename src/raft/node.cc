@@ -117,7 +117,8 @@ Node::Core::Core(const Options& options_in, Restored restored, Instant start)
   if (term.none() || restored.newborn || MUTANT(restart_forgets_loyalty)) {
     contact = start - options.election_timeout_max;
   }
-  // Start at a random number, so that responses to reads from before a restart match no new read.
+  // A follower numbers its ReadIndex requests. Start at a random number, so that a response from
+  // before a restart matches no new request.
   asked_number = mix64(options.seed ^ static_cast<uint64_t>(start.nanos())) >> 16;
   if (log.has_holes()) {
     repair_at = start;
@@ -156,7 +157,8 @@ void Node::Core::step(Message& message) {
   if (message.from == options.id || message.from.none()) {
     return;
   }
-  // Repair messages identify entries by index and term, so the sender's own term does not matter.
+  // Repair messages fetch copies of damaged log entries from peers. They identify entries by index
+  // and term, so the sender's own term does not matter.
   const bool is_repair =
       message.as<RepairRequest>() != nullptr || message.as<RepairAnswer>() != nullptr;
   if (is_repair || settle_term(message)) {
@@ -315,11 +317,11 @@ Instant Node::Core::deadline() const {
   return is_quiet() ? next : std::min(next, election_deadline);
 }
 
-// Returns a value for Leader::busy_at that makes an idle group stop its heartbeats after two
-// heartbeat intervals, instead of after Options::quiet_after. Two intervals are enough to check
-// that all replicas are up to date. The value is used after an election and when an idle group is
-// woken, for example by a reconnect. Such events can wake thousands of groups at once, whose
-// heartbeats would delay one another.
+// A group stops its heartbeats once it has been idle for Options::quiet_after. Returns a backdated
+// value for Leader::busy_at that shortens this wait to two heartbeat intervals. Two intervals are
+// enough to check that all replicas are up to date. The value is used after an election and when an
+// idle group is woken, for example by a reconnect. Such events can wake thousands of groups at
+// once, whose heartbeats would delay one another.
 Instant Node::Core::briefly_busy_at() const {
   return now - std::max(options.quiet_after - options.heartbeat_interval * 2, Duration());
 }
@@ -736,7 +738,7 @@ void Node::Core::take_ready(Ready& ready) {
 }
 
 // Tells the caller how far it may apply the log, and what to pass to on_persisted(). Used both by
-// take_ready() and by the fast path for single entries.
+// take_ready() and by take_newest().
 void Node::Core::take_duties(Duties& duties) {
   commit_told = std::max(commit_told, appliable());
   duties.commit = commit_told;
@@ -744,8 +746,9 @@ void Node::Core::take_duties(Duties& duties) {
   evict();
 }
 
-// Replaces take_ready() on the fast path for single entries. It copies no entries, because only the
-// newest entry remains to be written, and the caller already has that entry.
+// Replaces take_ready() on the fast path, which appends a single entry without building a Ready. It
+// copies no entries, because only the newest entry remains to be written, and the caller already
+// has that entry.
 void Node::Core::take_newest(Duties& duties) {
   ++ready_number;
   log.take_newest(ready_number);
@@ -763,7 +766,8 @@ bool Node::Core::take_commit(Index& index) {
   return true;
 }
 
-// True if there is nothing to send or persist, so that the next message may leave at once.
+// True if nothing is waiting to be sent or persisted. Only then may an entry take the fast path
+// that bypasses Ready (see node.h), because it cannot overtake earlier output.
 bool Node::Core::at_ease() const {
   return !spoken && !log.untaken() && vote_durable() && receiving == nullptr;
 }
@@ -796,9 +800,10 @@ Index Node::Core::appliable() const {
   return std::min(commit, log.readable_after(commit_told));
 }
 
-// Puts the hard state and the next entries to write into `ready`. Some entries may be left for a
-// later Ready, because repaired entries are written separately from all others. The `after_persist`
-// messages are then held back too, because they may acknowledge the entries that were left.
+// Puts the hard state and the next entries to write into `ready`. Entries that were fetched from
+// peers to repair a damaged log are written separately, so some entries may be left for a later
+// Ready. The `after_persist` messages are then held back too, because they may acknowledge the
+// entries that were left.
 void Node::Core::take_durable(Ready& ready) {
   log.hand_over(ready_number, ready.entries);
   if (state_dirty || !ready.entries.empty()) {
@@ -1128,9 +1133,9 @@ void Node::Core::on_snapshot(NodeId from, SnapshotPiece& piece) {
     return answer_snapshot(meta, 0, true);
   }
   if (meta.index <= commit_told && !hole_ahead(meta.index)) {
-    // This replica's log lacks some entries that the snapshot covers, but its state machine has
-    // already applied them, or soon will. Decline the leader's snapshot: the replica can take a
-    // snapshot of its own to replace those entries.
+    // Some entries that the snapshot covers are damaged or not yet durable in this replica's log,
+    // but its state machine has already applied them, or soon will. Decline the leader's snapshot:
+    // the replica can take a snapshot of its own to replace those entries.
     return on_snapshot_failed(meta);
   }
   if (receiving == nullptr || receiving->snapshot != meta) {

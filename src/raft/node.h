@@ -69,9 +69,9 @@ class Node {
   [[nodiscard]] Status read(uint64_t context, ReadKind kind, Instant now);
   // The index at which a linearizable read may be served right now under the leader's lease.
   [[nodiscard]] std::optional<Index> lease_read(Instant now) const;
-  // Sends the commit index to the followers now instead of with the next append, because a client
-  // is waiting at a follower. Does nothing if this replica is not the leader, or has already sent
-  // that index.
+  // Sends the commit index to the followers now instead of with the next append. A client in a
+  // blocking call on a follower's node wakes up only when that follower applies the entry. Does
+  // nothing if this replica is not the leader, or has already sent that index.
   void tell_commit(Instant now);
   void set_timing(const Timing& timing);
   // Restarts the heartbeats or the election timer of a quiet (idle) group. Call this when work is
@@ -89,8 +89,9 @@ class Node {
   [[nodiscard]] Instant deadline() const;
   void on_persisted(const PersistPoint& point, Instant now);
   void on_applied(Index index);
-  // Delivers the entries that a LogRead has requested from disk. There may be fewer than requested.
-  // If there are none, a leader sends the peer a snapshot instead.
+  // If a peer needs entries that are no longer in memory, a Ready asks the caller to read them from
+  // disk (LogRead). This function delivers them. There may be fewer than requested. If there are
+  // none, a leader sends the peer a snapshot instead.
   void on_log_read(NodeId peer, Index first, Entries entries, Instant now);
   void on_snapshot_read(NodeId peer, SnapshotPiece piece, Instant now);
   void on_snapshot_read_failed(NodeId peer, Instant now);
@@ -110,8 +111,9 @@ class Node {
   void retire(Instant now);
   // Undoes retire().
   void reinstate();
-  // A replica that may have lost entries is marked as suspect on disk. Call this after clearing
-  // that mark. The replica can then vote even after a restart. REQUIRES: !suspect().
+  // A replica that may have lost entries is marked as suspect on disk, so that it does not vote
+  // even after a restart. Once the replica has caught up, the caller clears the mark and then calls
+  // this function. REQUIRES: !suspect().
   void on_trusted();
   // Reports that a durable local snapshot covers the log through `meta.index`, so that these
   // entries may be dropped.
@@ -171,10 +173,10 @@ class Node {
   // disk was restored from an old copy. The replica cannot be repaired, so the caller must replace
   // it with an empty one. Until then the replica ignores the leader's messages.
   [[nodiscard]] bool diverged() const;
-  // Returns a message that tells the leader that this replica's log is gone, or nothing if no
-  // leader is known. The caller must send it before replacing this replica with an empty one.
-  // Otherwise the new replica might never get the log: it knows no peers, and the leader of an idle
-  // group sends no heartbeats.
+  // Before the caller replaces this replica with an empty one (see diverged()), it must send this
+  // message, which tells the leader that the log is gone. Otherwise the new replica might never get
+  // the log: it knows no peers, and the leader of an idle group sends no heartbeats. Returns
+  // nothing if no leader is known.
   [[nodiscard]] std::optional<Message> farewell() const;
   // True if the replica cannot vote now, or would be unable to vote after a restart. A membership
   // change must not rely on the vote of such a replica.

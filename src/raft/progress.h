@@ -124,17 +124,19 @@ struct PendingRead {
   uint64_t round = 0;  // the heartbeat round that will confirm the read; zero until it begins
 };
 
-// The pending reads in order of arrival, which is also the order of their indexes and rounds.
+// The reads that wait for a round of heartbeats to confirm this leader (ReadIndex). They are kept
+// in order of arrival, which is also the order of their indexes and rounds.
 class ReadQueue {
  public:
   // Returns false if the queue is full.
   [[nodiscard]] bool add(uint64_t context, NodeId from, Index index);
-  // Drops the local read with this context, because it is being retried.
+  // Drops this node's own read with the id `context`, because that read is being retried.
   void forget(uint64_t context);
-  // Assigns the heartbeat round `round` to all reads that have no round yet. They are confirmed
-  // when a quorum answers it.
+  // Called when the heartbeats of `round` are sent. All reads that have no round yet now wait for a
+  // quorum to answer these heartbeats.
   void assign(uint64_t round);
-  // Removes and returns the reads that are confirmed now that a quorum has answered `round`.
+  // Removes and returns the reads that may be served now that a quorum has answered the heartbeats
+  // of `round`.
   [[nodiscard]] std::vector<PendingRead> confirmed(uint64_t round);
   [[nodiscard]] std::vector<PendingRead> take_all();
   [[nodiscard]] bool wants_round() const { return unassigned_ > 0; }

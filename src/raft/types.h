@@ -38,8 +38,7 @@ struct Entry {
 using Entries = Few<Entry, 1>;
 
 // Raft's persistent state, which must be durable before any message that depends on it is sent. The
-// exception is `commit`, which is safe to lose. It only speeds up recovery, and narrows down which
-// entries may need repair.
+// exception is `commit`, which is only a hint for recovery and is safe to lose.
 struct HardState {
   Term term;
   NodeId vote;
@@ -152,8 +151,9 @@ struct Timing {
   // and the limit on unacknowledged bytes. It does not affect the leader's lease, or how long a
   // follower rejects vote requests after a heartbeat.
   Duration round_trip;
-  // The smallest election_timeout_min of all voters, which caps the leader's lease. After hearing
-  // from the leader, a voter rejects vote requests only for its own election_timeout_min.
+  // The smallest election_timeout_min of all voters. The leader's read lease must not be longer.
+  // The lease relies on voters rejecting vote requests after a heartbeat, and each voter does so
+  // only for its own election_timeout_min.
   Duration loyalty = Duration::nanos(INT64_MAX);
 };
 
@@ -174,8 +174,8 @@ struct Restored {
   // vote at once. A restarted replica must first wait for one election timeout, because a leader's
   // lease may still depend on it.
   bool newborn = false;
-  // The highest election priority among the other voters, if it is known. It is used until the
-  // first heartbeat reports the actual value.
+  // The highest election priority among the other voters, if it is known. A replica with a lower
+  // priority delays its elections (see Options::priority). The first heartbeat replaces this value.
   int greatest_priority = INT32_MIN;
 };
 

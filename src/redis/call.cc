@@ -90,9 +90,9 @@ void perform(Session& session, const Command& command, Arguments arguments, Repl
   command.function(call);
   Call::require_ok(session.limit);
   Call::require(!reply.is_full(), kReplyTooLarge);
-  // During speculative execution, each command that changes data is recorded for the log entry. A
-  // command with kSpeculative, such as EVAL, is left out, because its nested commands have been
-  // recorded already.
+  // Only the leader runs a script, and the log gets the commands that changed data. Record this
+  // command for that purpose, unless it is itself a command like EVAL (kSpeculative), whose nested
+  // commands have been recorded already.
   if (session.effects != nullptr && !is_speculative && session.view.revision() != revision) {
     add_effect(session, arguments);
   }
@@ -172,8 +172,8 @@ std::string_view access_error(const Access& access, const Command& command, Argu
     if (command.group != kMessageGroup) {
       return "ERR Script attempted to access a non local key in a cluster node";
     }
-    // This is a channel whose hash slot belongs to another group. A message that is published
-    // through this group could overtake earlier messages of the channel, so refuse it.
+    // A channel's messages are ordered by the group that owns its hash slot. This is another group,
+    // and a message published here could overtake earlier ones, so refuse it.
     if (command.may_change()) {
       return kForeignChannel;
     }
@@ -378,8 +378,8 @@ Key Call::find(Address at, bool with_value) {
     ++(key.found ? session.lookups.hits : session.lookups.misses);
   }
   // The value's size is charged to the budget in two cases: if the value was decompressed, or if
-  // the command runs as a read. A read cannot yield, so it must not return many large values. The
-  // charge is capped at 1 MiB, so that a single value never exceeds the budget.
+  // the command runs as a read. A read cannot yield to the event loop, so it must not return many
+  // large values. The charge is capped at 1 MiB, so that a single value never exceeds the budget.
   constexpr size_t kCountedBytesMax = 1024 * 1024;
   const bool counts_value = key.was_decompressed || (with_value && session.store == nullptr);
   const size_t bytes = counts_value ? std::min(key.value.size(), kCountedBytesMax) : 0;

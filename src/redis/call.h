@@ -124,8 +124,9 @@ struct Session {
   uint64_t steps_max = UINT64_MAX;
   uint64_t memory_bytes_max = UINT64_MAX;
   bool may_block = false;  // false in transactions and scripts
-  // True if `now` is far from the system clocks, so that absolute expiry times must be refused. The
-  // client's node decides this, and the log carries its decision to all replicas.
+  // True if the group's time (`now`) is far from the system clocks. Absolute expiry times, as in
+  // EXPIREAT, would then take effect at the wrong moment, and are refused. The client's node
+  // decides this, and the log carries its decision to all replicas.
   bool is_clock_skewed = false;
   // These two are only set during speculative execution, in which the leader runs a script and then
   // undoes it. Each write command of the script that changes something is appended to `effects`.
@@ -231,7 +232,8 @@ class Call {
 
   // ---- time, randomness and work ----------------------------------------------------------------
   [[nodiscard]] Stamp now() const { return session.now; }
-  // A command must call this before it uses an absolute expiry time from its arguments.
+  // Fails the command if the group's time is far from the system clocks. A command must call this
+  // before it uses an absolute expiry time from its arguments.
   void require_accurate_clock() const { require(!session.is_clock_skewed, kClockSkewed); }
   // Returns the next random number. In a write, it depends only on the replicated state.
   [[nodiscard]] uint64_t random();
@@ -270,7 +272,8 @@ class Call {
   [[nodiscard]] Key find_string(std::string_view key) { return find(key, Type::kString); }
   // Sets how many of the command's next key lookups are counted in keyspace_hits or
   // keyspace_misses. By default, a read command counts all its lookups, and a write command none.
-  // To match Redis, a write should count its source keys, and no key should be counted twice.
+  // To match Redis, a write should count the keys that it only reads, and no key should be counted
+  // twice.
   void count_lookups(size_t count = SIZE_MAX) { lookups_to_count_ = count; }
   // Stores a string under the key, and replaces any existing value of any type. The string must not
   // be longer than limits::kValueBytesMax. An expiry time in the past removes the key.
@@ -302,8 +305,9 @@ class Call {
   // LPUSH. The group runs that command if the reply of the pop may not have reached the client.
   void add_unacked_pop(Arguments putting_back);
 
-  // Runs a nested command with the client's rights, and appends its reply or error. Never throws.
-  // If the outcome is not kDone, the caller must pass it to end_like().
+  // Runs a nested command, such as one that a script calls, with the client's rights, and appends
+  // its reply or error. Never throws. If the outcome is not kDone, the caller must pass it to
+  // end_like().
   [[nodiscard]] Outcome run(Arguments words, Reply& out) noexcept;
 
  private:

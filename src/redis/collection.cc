@@ -12,8 +12,8 @@
 namespace quorate::redis {
 namespace {
 
-// The maximum size of a row name, under which one element of a collection is stored. A row name is
-// the member with a prefix. 64 bytes are reserved for the prefix: a tag, and a hash or score.
+// A collection stores its elements as records called rows. A row's name is the member with a prefix
+// (a tag, and a hash or score), for which this limit reserves 64 bytes.
 constexpr size_t kRowNameBytesMax = limits::kRedisMemberBytesMax + 64;
 // The approximate memory of a row in addition to its name and value.
 constexpr uint64_t kRowOverheadBytes = 16;
@@ -173,8 +173,9 @@ Rows::Decoded Rows::decoded() const {
   return cached;
 }
 
-// Returns the table key of a row. An overlong name is truncated to kRowNameBytesMax + 1 bytes. The
-// truncated name sorts at the same position, and is still too long to match any stored name.
+// Returns the table key of a row (one element of a collection). A client may search for a name that
+// is too long to be stored. Such a name is truncated to kRowNameBytesMax + 1 bytes. The truncated
+// name sorts at the same position, and is still too long to match any stored name.
 std::string Rows::key_of(std::string_view name) const {
   name = name.substr(0, kRowNameBytesMax + 1);
   call_->maybe_yield_for(tag_.size() + name.size());

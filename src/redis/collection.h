@@ -25,7 +25,8 @@ namespace quorate::redis {
 
 class Collection;
 
-// The cost of one search in the sorted table, in steps of the command's Budget.
+// A command may only do a limited amount of work, which is counted in steps (see
+// Call::maybe_yield()). This is the cost of one search in the sorted table.
 inline constexpr uint64_t kSeekSteps = 6;
 
 // A row is a table record that stores part of a collection, such as one member of a set. Rows gives
@@ -102,8 +103,8 @@ class Rows {
   friend class Collection;
   Rows(Call& call, Collection& owner, std::string_view tag)
       : call_(&call), owner_(&owner), tag_(tag) {}
-  // If the collection is a compact set or sorted set, this returns its members decoded into the
-  // form of rows. Otherwise it returns null.
+  // A small set or sorted set is packed into one value and has no rows (compact.h). For such a set,
+  // returns its members decoded into the form of rows. Otherwise returns null.
   [[nodiscard]] Decoded decoded() const;
   [[nodiscard]] std::string key_of(std::string_view name) const;
   [[nodiscard]] const state::Table& table() const { return call_->session.view.table(); }
@@ -129,7 +130,8 @@ class Collection {
 
   [[nodiscard]] bool found() const { return found_; }
   [[nodiscard]] std::string_view key() const { return at_.key; }
-  // The size of the key's value (the head) plus all rows of the collection, as quotas count it.
+  // The size of the whole collection, as quotas count it: the header under its key, plus the table
+  // records (rows) with its elements.
   [[nodiscard]] uint64_t bytes() const { return bytes_ + fields.size(); }
   [[nodiscard]] Rows rows(std::string_view tag) { return {call_, *this, tag}; }
   // Writes the collection's header (the head) under its key. Call save() after changing rows or the
@@ -147,12 +149,12 @@ class Collection {
   // True once the collection has stored an element in a separate table record (a row). It stays
   // true if the rows are erased again.
   [[nodiscard]] bool has_rows() const { return id_ != 0; }
-  // Resets the collection's id, so that has_rows() is false again. REQUIRES: all its rows have been
-  // erased.
+  // Makes has_rows() false again. REQUIRES: all rows of the collection have been erased.
   void forget_rows();
   // The size of a member's score: 0 unless this is a sorted set.
   [[nodiscard]] size_t score_bytes() const;
-  // Drops the cached decoded form of a compact set. Call it after each change of `fields`.
+  // A small set is packed into `fields`, and Rows reads it from a cached, decoded copy. This drops
+  // the copy. Call it after each change of `fields`.
   void forget_decoded_rows() { decoded_ = {}; }
 
  private:

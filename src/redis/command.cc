@@ -177,8 +177,9 @@ uint64_t offset_in(std::string_view word) {
   return is_offset ? static_cast<uint64_t>(number) : UINT64_MAX;
 }
 
-// Returns the size of a string after it is padded up to `offset`. An offset beyond the size limit
-// of a value gives 0, because the command is then refused before it copies anything.
+// Estimates the bytes that a command like SETRANGE copies: the size of the string after it is
+// padded up to `offset`. An offset beyond the size limit of a value gives 0, because the command is
+// then refused before it copies anything.
 uint64_t padded_size(uint64_t size, uint64_t offset) {
   return offset <= limits::kValueBytesMax ? std::max(size, offset) : 0;
 }

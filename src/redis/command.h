@@ -36,10 +36,10 @@ enum Flag : uint32_t {
   kAllowBusy = 1u << 10,
   kBlocking = 1u << 11,      // may call Call::block()
   kMayReplicate = 1u << 12,  // changes the state, but no key by itself: PUBLISH, EVAL
-                             // The remaining flags do not exist in Redis.
-                             //
-                             // kBlind: the reply reveals no stored value, so a client only needs
-                             // write permission, not read permission.
+
+  // The remaining flags do not exist in Redis.
+  //
+  // kBlind: the reply reveals no stored value, so a client needs no read permission.
   kBlind = 1u << 13,
   kAllKeys = 1u << 14,     // needs permission for all keys of the keyspace: KEYS, FLUSHDB
   kEveryGroup = 1u << 15,  // runs in each group of the keyspace: SCRIPT LOAD
@@ -169,8 +169,8 @@ class Level {
   constexpr explicit Level(uint8_t number, OfOptions of_options = nullptr)
       : number_(number), of_options_(of_options) {}
   // Use this for a command that gained options in a later release. `options` returns the format
-  // level that a call's options need. The command must parse those options with the overload of
-  // Call::is() that takes a level.
+  // level that a call's options need. The command must parse those options with Call::is(at, word,
+  // level), so that old and new replicas both reject them until the cluster is upgraded.
   [[nodiscard]] constexpr Level with(OfOptions options) const { return Level(number_, options); }
 
   [[nodiscard]] constexpr uint8_t number() const { return number_; }
@@ -210,11 +210,12 @@ struct Command {
   std::span<const Command> subcommands = {};  // named without the parent: "create"
 
   [[nodiscard]] bool may_change() const { return (flags & (kWrite | kMayReplicate)) != 0; }
+  // Appends the keys that this call uses, and the rights that it needs on them, to `uses`.
   // REQUIRES: the arguments match the arity.
   void add_keys(Arguments arguments, KeyUses& uses) const;
-  // Returns the function that estimates how many bytes the command copies: `keys.copied` if it is
-  // set. By default, a write that can apply to a string is assumed to copy the whole string, and
-  // any other command to copy nothing.
+  // Returns the function that estimates how many bytes the command copies, by which a node
+  // throttles expensive commands. This is `keys.copied` if it is set. By default, a write that can
+  // apply to a string is assumed to copy the whole string, and any other command to copy nothing.
   [[nodiscard]] Copied copied() const;
 };
 
@@ -235,8 +236,9 @@ struct Command {
 // Finds the command or subcommand and checks its arity. On failure, returns null and sets `error`
 // to Redis's error text.
 [[nodiscard]] const Command* find_command(Arguments arguments, std::string& error);
-// Returns the error text if the command or one of its options needs a higher format level than
-// `active_level`, otherwise an empty string. REQUIRES: the arguments match the arity.
+// A new command or option may only be used once the cluster has been upgraded to its format level.
+// Returns the error text if the cluster's `active_level` is too low for this call, otherwise an
+// empty string. REQUIRES: the arguments match the arity.
 [[nodiscard]] std::string level_error(const Command& command, Arguments arguments,
                                       uint8_t active_level);
 // Searches the encoded commands (see append_command()) for one that does not exist at this format
@@ -252,7 +254,8 @@ struct Command {
 
 // Encodes a command for the log: the number of words as a varint, then each word with its length.
 void append_command(Arguments arguments, std::string& out);
-// Returns false at the end of the input, or if it is corrupt; reader.ok() tells which.
+// Decodes the next command that append_command() has written. Returns false at the end of the
+// input, or if it is corrupt; reader.ok() tells which.
 [[nodiscard]] bool read_command(Reader& reader, std::vector<std::string_view>& words);
 
 }  // namespace quorate::redis

@@ -50,12 +50,12 @@ class Members : public Collection {
 
  private:
   void put_rows(std::string_view member, std::string_view score) const;
-  // Returns an iterator over the members of a compact set, and charges the budget for reading all
-  // of them.
+  // Returns an iterator over a small set that is stored in one value (compact.h). Reading all of
+  // its members counts against the command's work limit.
   [[nodiscard]] compact::Iterator scan() const;
 };
 
-// A client's glob pattern. Compiling and matching are charged to the command's budget.
+// A client's glob pattern. Compiling and matching count against the command's work limit (Budget).
 class Pattern {
  public:
   Pattern(Call& call, std::string_view text);

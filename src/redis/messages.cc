@@ -40,9 +40,10 @@ uint64_t count_subscribers(const View& view, Subscription kind, std::string_view
 }
 
 // Returns false only if nobody is subscribed to the channel. The check must be quick, because it
-// may run for each of many expired keys at a point where the state machine cannot pause. So it only
-// compares the literal prefixes of a few patterns, and returns true if it is not sure. A false
-// positive is harmless: each node matches a message again before it delivers it.
+// runs for each keyspace notification, and many keys may expire at a point where the state machine
+// cannot pause. So it only compares the literal prefixes of a few patterns, and returns true if it
+// is not sure. A false positive is harmless: each node matches a message again before it delivers
+// it.
 bool may_have_receivers(const View& view, std::string_view channel) {
   constexpr size_t kPatternsMax = 32;
   const std::string prefix = subscriptions_prefix(view, Subscription::kPattern);

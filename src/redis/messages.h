@@ -20,7 +20,7 @@ namespace quorate::redis {
 
 // The command category (Command::group) of the Pub/Sub commands. These commands are routed by
 // channel name, as if it were a key. The channel's hash slot selects the Raft group that publishes
-// its messages. Any Raft group can count the channel's subscribers.
+// its messages.
 inline constexpr std::string_view kMessageGroup = "pubsub";
 
 enum class Subscription : char { kChannel = 'c', kPattern = 'p', kShard = 's' };
@@ -33,11 +33,11 @@ inline constexpr std::string_view kPolicySetting = "maxmemory-policy";
 [[nodiscard]] std::string_view setting_of(const View& view, std::string_view name);
 
 // Publishes the keyspace notifications for an event, if notify-keyspace-events enables them. Calls
-// `charge` with the amount of work done, measured in the unit that Budget uses (steps).
+// `charge` with the work done, so that it counts towards the command's work limit (Budget).
 void notify(Store& store, Event event, std::string_view name, Address at,
             const std::function<void(uint64_t steps)>& charge);
-// Extracts the id of the subscribed node process (the listener) from the table key of a
-// subscription.
+// Each subscription is stored as a row whose key ends with the id of the subscribed node process
+// (the listener). Returns that id.
 [[nodiscard]] uint64_t listener_of(std::string_view table_key);
 
 }  // namespace quorate::redis

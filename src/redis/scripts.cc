@@ -48,9 +48,9 @@ Interpreter& interpreter_of(const Call& call) {
   return *call.session.interpreter;
 }
 
-// Runs an internal write command such as `_script`, and returns its error text, or "" on success. A
-// command that needs Lua, such as EVAL, runs only on the leader. Its changes reach the followers
-// only if it makes them through this function.
+// Only the leader runs Lua; followers receive the resulting write commands. So a command such as
+// EVAL must store its script through an internal write command such as `_script`. This runs such a
+// command, and returns its error text, or "" on success.
 std::string change(Call& call, const Texts& words) {
   std::string text;
   Reply reply(text, 2);
@@ -178,9 +178,9 @@ void run_invocation(Call& call, Interpreter::Invocation invocation, std::optiona
   call.session.db = db;
 }
 
-// True if EVAL may add this script to the script cache. A user who lacks write permission for some
-// keys may fill the cache only up to kUserBytesMax, to protect the node's memory. A script that is
-// not cached still runs, and clients send it again when EVALSHA fails.
+// True if EVAL may add this script to the script cache. Cached scripts take memory, so only a user
+// who may write all keys can grow the cache beyond kUserBytesMax. A script that is not cached still
+// runs, and clients send it again when EVALSHA fails.
 bool may_cache(Call& call, std::string_view source) {
   return call.session.access.may(rights::kWrite, {}) ||
          read_big_endian(Rows(call, MetaRows::kScripts).find("b").value_or("")) + source.size() <=
@@ -320,8 +320,9 @@ bool erase_library(Call& call, std::string_view name) {
   return libraries.erase(name);
 }
 
-// The internal command `_no_libraries`, for FUNCTION RESTORE with FLUSH. RESTORE cannot call
-// FUNCTION FLUSH, because Call::run() refuses that command if the keyspace has several partitions.
+// The internal command `_no_libraries`, which deletes all function libraries of this partition for
+// FUNCTION RESTORE with FLUSH. RESTORE cannot call FUNCTION FLUSH, because Call::run() refuses that
+// command if the keyspace has several partitions.
 void erase_libraries(Call& call) {
   clear_meta_rows(call, MetaRows::kFunctions);
   call.reply.ok();

@@ -57,8 +57,8 @@ enum class MetaRows : char {
   kSubscriptions = 's',
 };
 inline constexpr char kRowMark = 4;
-// rows_prefix() returns the common key prefix of all rows of the collection `id`.
-// meta_rows_prefix() does the same for the metadata rows (settings, scripts, ...) of a keyspace.
+// rows_prefix() returns the key prefix under which the elements (rows) of collection `id` are
+// stored. meta_rows_prefix() does the same for a keyspace's metadata, such as settings and scripts.
 [[nodiscard]] std::string rows_prefix(uint64_t id);
 [[nodiscard]] std::string meta_rows_prefix(uint32_t keyspace);
 
@@ -113,15 +113,17 @@ class View {
 // Extends View with write operations. Strings passed to these operations may point into table().
 class Store : public View {
  public:
-  // Creates or replaces a key. If the old value was a different collection (its head has another
-  // id), the elements of that collection are removed. Fails if the value violates a unique index.
+  // Creates or replaces a key. If this overwrites a collection with anything but an update of that
+  // same collection, its elements are removed. Fails if the value violates a unique index.
   [[nodiscard]] virtual Status put(Address at, const Key& key) = 0;
-  // Deletes a key. REQUIRES: the key exists. With `keeps_rows`, which RENAME uses, a collection's
-  // elements stay in the table. The caller must then store the key's value under another key.
+  // Deletes a key. REQUIRES: the key exists. A collection's elements are separate records (rows),
+  // and `keeps_rows` leaves them in place. The caller, RENAME, must then store the key's value
+  // under another key.
   virtual void remove(Address at, bool keeps_rows) = 0;
   // Sets the expiry time of a key. REQUIRES: the key exists, and `expires` is in the future.
   virtual void expire(Address at, Stamp expires) = 0;
-  // Writes a row. REQUIRES: the table has not changed since `place` was obtained from it.
+  // Writes a row: a collection element or a metadata record. `place` is its position in table().
+  // REQUIRES: the table has not changed since `place` was obtained.
   virtual void put_row(const state::Table::Place& place, std::string_view value) = 0;
   // REQUIRES: the row exists.
   virtual void erase_row(const state::Table::Place& place) = 0;

@@ -230,8 +230,8 @@ std::string set_failure(std::string_view name, std::string_view why) {
          std::string(why);
 }
 
-// One setting in a CONFIG GET or CONFIG SET, with its value. Each kKeyspace setting needs a request
-// to the cluster, so those are read or written one at a time.
+// One setting in a CONFIG GET or CONFIG SET, with its value. Settings that are stored in Raft
+// groups (kKeyspace) are read or written one after the other, with one request each.
 struct Listed {
   const Setting* setting;
   std::string_view name;

@@ -49,9 +49,9 @@ void BlockedPop::start(Arguments arguments, const redis::KeyUses& uses, uint16_t
   redis::append_command(arguments, words_);
   slot_ = slot;
   positions_ = parts_.queues.join(*this, parts_.scope.database(), uses);
-  // The Raft group takes a pop as proof that the client has received the previous pop with an id of
-  // the same series. A pipelining client may not have received it yet. So if the previous reply is
-  // still undelivered, start a new series of pop ids.
+  // The Raft group keeps a popped element until the pop is acknowledged. A connection's pop ids
+  // form a series, in which each pop acknowledges the previous one. But a pipelining client may not
+  // have received the previous reply yet. In that case, start a new series.
   if (!parts_.connection.has_delivered(parts_.history.last_reply_end) &&
       !MUTANT(pipelined_pops_share_a_hold)) {
     ++parts_.history.series;
@@ -73,8 +73,8 @@ bool BlockedPop::is_behind_waiting_command() const {
 // element exists at `revision`. The blocked clients wake up only when the local replica has applied
 // that revision, so the new pop is delayed until then.
 void BlockedPop::pop_after_earlier_commands(Revision revision) {
-  // The lambda is called twice: when the local replica reaches `revision`, and after
-  // kCatchUpTimeout. Only the earlier call sends the command.
+  // Send the command when the local replica reaches `revision`, or after kCatchUpTimeout at the
+  // latest. Both events call this lambda, and the second call does nothing.
   const auto pop = [pending = std::make_shared<std::shared_ptr<BlockedPop>>(shared_from_this())] {
     if (const std::shared_ptr<BlockedPop> self = std::exchange(*pending, nullptr)) {
       self->send(Attempt::kWrite);
@@ -89,9 +89,9 @@ void BlockedPop::retry(bool expects_element) {
     return;
   }
   if (parts_.connection.has_left_unnoticed()) {
-    // The client has disconnected, so pass the wakeup on to the next blocked command. Closing the
-    // connection calls end(), which does that if a key change was noted, so note one here. Close
-    // from a timer, so that a long queue of disconnected clients causes no deep recursion.
+    // The client has disconnected, so the next blocked command must get this wakeup. Closing the
+    // connection calls end(), which wakes that command only after a key change, so fake one here.
+    // Close from a timer, so that a long queue of disconnected clients causes no deep recursion.
     note_change(Revision(UINT64_MAX));
     parts_.backend.run_after({}, [connection = owner_] { connection->close(); });
     return;
@@ -226,8 +226,8 @@ void BlockedPop::end(const Status& status, std::string_view reply) {
   }
   const WaitQueues::Pops successors = parts_.queues.leave(group(), positions_);
   done_(status, reply);
-  // Wake the next blocked command on each key. This command may have been woken for an element that
-  // it did not take, for example because it popped from another key. No wakeup is needed if this
+  // Each new element wakes only one blocked command. This command may have been woken for an
+  // element that it did not take, so wake the next command on each key. That is unnecessary if this
   // command was stopped, as by a timeout, and none of its keys changed.
   if (stop_ == Stop::kNone || !changed_at_.none()) {
     for (const std::shared_ptr<BlockedPop>& successor : successors) {
@@ -320,8 +320,8 @@ void WaitQueues::on_change(GroupId, kv::KeyspaceId keyspace, const kv::Change& c
 }
 
 // Called when some of the group's change notifications were lost. Any key may have changed, so all
-// blocked commands of the group must retry. If a command has an attempt in flight, note_change()
-// with the highest revision makes it retry should that attempt find nothing.
+// blocked commands of the group must retry. A request in flight may be too early to see the change.
+// Noting a change at the highest revision makes its command retry if it finds nothing.
 void WaitQueues::on_gap(GroupId group) {
   Pops woken;
   for (const auto& [key, queue] : queues_) {
@@ -362,9 +362,9 @@ bool UnackedPops::Pop::must_go_back(Instant now) const {
   return now > due + kPauseThreshold || !has_arrived();
 }
 
-// Records a pop that must be acknowledged to its Raft group later. The record replaces that of the
-// connection's previous pop in the same group and series of pop ids (see BlockedPop::start()). That
-// is safe, because the group treats the new pop as an acknowledgement of the previous one.
+// Records a pop that this node must acknowledge later, or the Raft group will put its element back.
+// The record replaces that of the connection's previous pop in the same group and series of pop ids
+// (see BlockedPop::start()), because the new pop has implicitly acknowledged that one.
 void UnackedPops::add(Connection& connection, PopHistory& history, GroupId group,
                       std::string pop_id) {
   history.last_reply_end = connection.output_end();

@@ -23,7 +23,8 @@
 //   2. The clients of one node are served in the order of their arrival.
 //   3. A popped element is delivered at least once. The pop becomes final once the reply has
 //      reached the client's machine and this node has run for one more second. If that does not
-//      happen, the group puts the element back.
+//      happen, the group puts the element back. The extra second protects a client that crashes
+//      together with the node before it has stored the element.
 #pragma once
 
 #include <algorithm>
@@ -47,16 +48,18 @@ class BlockedPop;
 
 // The state that a connection keeps from one blocking pop to the next.
 struct PopHistory {
-  // Returns a new kv::Run::pop_id. When the Raft group applies a pop, it treats the previous pop
-  // with the same `client` and `series` as acknowledged. So a worker that pops in a loop needs no
-  // separate acknowledgements.
+  // Returns the id of a new pop (kv::Run::pop_id). This node must acknowledge each pop once the
+  // client has the reply, or the element is put back. When the Raft group applies a pop, it treats
+  // the previous pop with the same `client` and `series` as acknowledged. So a worker that pops in
+  // a loop needs no separate acknowledgements.
   [[nodiscard]] std::string next_id();
 
   uint64_t client = 0;   // a random id of the connection
   uint64_t process = 0;  // keeps ids unique if two nodes draw the same random id
   uint64_t series = 0;
   uint64_t attempts = 0;
-  // The offset in the connection's output at which the last pop's reply ends.
+  // The offset in the connection's output at which the last pop's reply ends. The reply counts as
+  // delivered once the client's machine has received that many bytes.
   uint64_t last_reply_end = 0;
   // True if the last pop found an element without waiting. The next pop will probably succeed too,
   // so it skips the read-only query that checks for data, and goes straight to the Raft log.
@@ -153,7 +156,8 @@ class BlockedPop : public std::enable_shared_from_this<BlockedPop> {
     PopHistory& history;
   };
   // Called when the command ends. It must write the reply, or report the failure, before it
-  // returns, because the reply's position in the output is recorded right afterwards.
+  // returns, because the reply's position in the output is recorded right afterwards. That position
+  // later tells whether the popped element has reached the client.
   using Done = UniqueFunction<void(const Status&, std::string_view reply)>;
 
   // `on_blocked` is called when the first attempt has found nothing.

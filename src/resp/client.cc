@@ -440,7 +440,7 @@ Pipeline& Client::pipeline_of(GroupId group) {
 
 // Serves a read directly from this node's replica. Returns false if the caller must send the
 // command to the Raft group, which happens in these cases:
-// - The local replica is not allowed to serve the read.
+// - This node has no replica that can serve the requested consistency level.
 // - An earlier command to the group is still in flight.
 // - The command turns out to write or to take long.
 bool Client::read_locally(Table::Entry& entry, Arguments arguments, GroupId group) {
@@ -459,7 +459,7 @@ bool Client::read_locally(Table::Entry& entry, Arguments arguments, GroupId grou
   if ((entry.command->flags & kReadsOtherKeys) != 0) {
     run.access = context_.kv.access_of(caller(), keyspace(), 0, false);
   }
-  // The reply goes straight to the output, unless it must wait for replies from other groups.
+  // Replies must keep the order of their commands, so buffer this one if others are pending.
   const bool is_next = connection_.in_flight() == 0;
   std::string buffer;
   std::string& out = is_next ? connection_.reply().out() : buffer;
@@ -580,7 +580,8 @@ void Client::run_in(const std::vector<GroupId>& groups, Arguments words, Answere
     Batch batch;
     batch.add(*command, words);
     start(group, std::move(batch), [join](const Status& status, const kv::Ran& ran) {
-      // A definite failure of one group must not hide an unknown outcome in another.
+      // The client gets one error for all groups. Once a group's outcome is unknown, keep that
+      // error: a definite failure would suggest that the command had no effect.
       if (!status.ok() && !is_unanswered(join->failure)) {
         join->failure = status;
       }

@@ -77,7 +77,8 @@ class Client final : public Session {
   [[nodiscard]] kv::KeyspaceId database() const { return scope_.database(); }
   [[nodiscard]] uint64_t commands() const { return commands_; }
   [[nodiscard]] std::string_view last_command() const;
-  // True if this client is waiting for the group to run exactly these encoded commands.
+  // True if this client is waiting for the group to run exactly these encoded commands. It is used
+  // to find out which client has sent a running command.
   [[nodiscard]] bool awaits(GroupId group, std::string_view commands) const {
     return std::ranges::any_of(pipelines_, [&](const std::unique_ptr<Pipeline>& pipeline) {
       return pipeline->group() == group && pipeline->awaits(commands);
@@ -211,7 +212,8 @@ class Client final : public Session {
   bool is_gone_ = false;            // the client has disconnected, so no command may wait
 
   Order order_ = Order::kExclusive;  // the kind of the commands in flight
-  // The hash slots for which a kConcurrent write is in flight to a leader on another node.
+  // The hash slots for which a kConcurrent write is in flight to a leader on another node. Later
+  // writes to these slots wait, so that they cannot overtake a retry of that write.
   std::set<uint16_t> forwarded_slots_;
 
   Table::Entry* current_ = nullptr;  // the last command; null if it was unknown

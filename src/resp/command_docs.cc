@@ -64,8 +64,7 @@ void write_uses(const Row& row, bool is_first_key, Reply& reply) {
 // True if the positions of the keys depend on the arguments.
 bool has_movable_keys(const Table::Entry& entry) {
   // These commands have one key at a fixed position, and more keys at variable positions. They are
-  // listed by name because having a Keys::find function does not identify them. Commands with only
-  // fixed keys also have that function if their keys need different access rights.
+  // listed by name, because no field of the command table identifies them.
   constexpr std::string_view kWithFurtherKeys[] = {"georadius",  "georadiusbymember", "sort",
                                                    "sort_ro",    "zdiffstore",        "zinterstore",
                                                    "zunionstore"};
@@ -74,14 +73,14 @@ bool has_movable_keys(const Table::Entry& entry) {
           entry.row->first_key == 0 && entry.row->group != "pubsub");
 }
 
-// Returns the flags that COMMAND reports, adjusted to the meanings that they have in Redis. `level`
-// is the cluster's active format level.
+// Returns the flags that COMMAND reports, adjusted to the meanings that they have in Redis. Some
+// depend on the features that the cluster has enabled, that is, on its format `level`.
 uint32_t reported_flags(const Table::Entry& entry, uint8_t level) {
   const Row& row = *entry.row;
   uint32_t flags = row.action.routing == Routing::kContainer ? 0 : row.flags;
-  // Do not report "noscript" if scripts can call the command. Scripts call the state machine's
-  // version of a command (entry.command), so check the flags of that version. From format level 1
-  // on, scripts can also call blocking commands.
+  // Do not report "noscript" if scripts can call the command. A command may be implemented both by
+  // the connection and by the state machine (entry.command), and scripts call the latter. From
+  // format level 1 on, scripts can also call blocking commands.
   if (entry.command != nullptr &&
       ((entry.command->flags & kNoScript) == 0 ||
        ((flags & kBlocking) != 0 && level >= redis::kLevel1.number()))) {

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Implements the connection commands: PING, AUTH, HELLO, SELECT, CLIENT and a few others. Only
-// CLIENT LIST, KILL and UNBLOCK reach the clients of other nodes.
+// Implements the connection commands: PING, AUTH, HELLO, SELECT, CLIENT and a few others. CLIENT
+// LIST, KILL and UNBLOCK also reach the clients of other nodes.
 #include <algorithm>
 #include <optional>
 
@@ -79,7 +79,7 @@ void log_in_unless_watching(Client& client, const listener::Credentials& credent
                             Scope::Done done) {
   if (client.transaction().watched() != 0) {
     return done(
-        Status(Code::kInvalidArgument, "a connection must not log in while it watches keys"));
+        Status(Code::kInvalidArgument, "cannot log in while keys are watched; send UNWATCH first"));
   }
   client.scope().log_in(credentials, std::move(done));
 }
@@ -462,8 +462,8 @@ std::string parse_interrupt(Context& context, Arguments arguments, KillFilter& f
     return {};
   }
   std::string error = parse_filter(context, arguments.subspan(2), filter);
-  // Without access control, "default" is the only user. With access control, this node cannot check
-  // that the user exists, so an unknown user just matches no connection.
+  // Without access control, "default" is the only user. With access control, the name is not looked
+  // up, so an unknown user just matches no connection.
   if (error.empty() && context.gate == nullptr && filter.user.value_or("default") != "default") {
     return "ERR No such user '" + std::string(*filter.user) + "'";
   }
@@ -492,9 +492,9 @@ uint64_t interrupt_locally(Context& context, const KillFilter& filter, const Con
   return count;
 }
 
-// Returns the other nodes to which a CLIENT KILL or UNBLOCK must be forwarded. The processes of a
-// machine share the Redis port and look like one server, so a filter without a client id applies to
-// all of them.
+// Returns the other nodes to which a CLIENT KILL or UNBLOCK must be forwarded. A machine may run
+// several nodes, each in its own process. They share the Redis port and look like one server, so a
+// filter without a client id applies to all of them.
 std::vector<NodeId> nodes_to_interrupt(Client& client, const KillFilter& filter) {
   std::vector<NodeId> nodes;
   if (!filter.other_node.none()) {
@@ -511,7 +511,8 @@ std::vector<NodeId> nodes_to_interrupt(Client& client, const KillFilter& filter)
   return nodes;
 }
 
-// Adds up how many clients each node has killed or unblocked, and replies with the total.
+// A CLIENT KILL or UNBLOCK may be forwarded to other nodes. InterruptReply adds up how many clients
+// each node has killed or unblocked, and replies with the total.
 struct InterruptReply {
   Place place;
   bool has_old_syntax;
@@ -715,8 +716,8 @@ NodeId localize_client_id(Context& context, int64_t& id) {
   if (node != view.self) {
     return view.node(node) == nullptr ? NodeId() : node;
   }
-  // Convert `id` to the form that this node's connections use. Their ids include the node number
-  // only if several processes share the port.
+  // A cluster-wide client id is node * kIdsPerNode + a local number. This node's connections have
+  // such ids only if several processes share the port. Otherwise reduce `id` to the local number.
   if (const auto& all = context.server.all(); !all.empty() && all.front()->id() < kIdsPerNode) {
     id %= static_cast<int64_t>(kIdsPerNode);
   }

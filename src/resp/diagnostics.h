@@ -76,8 +76,9 @@ class ClientPause {
   // Starts or extends a pause. As in Redis, overlapping pauses use the later end time and the
   // stricter mode. If `time` is zero, the current pause ends at once.
   void set(Duration time, bool holds_reads);
-  // When the pause ends, completes the reply slot `ticket` without writing any bytes. That makes
-  // the connection retry its paused command. REQUIRES: is_active().
+  // Makes a connection that CLIENT PAUSE has blocked retry its command when the pause ends. A
+  // connection retries whenever a pending reply completes, so this completes the placeholder reply
+  // `ticket` at that time, without any bytes. REQUIRES: is_active().
   void finish_at_end(Connection& connection, Ticket ticket);
 
   [[nodiscard]] bool is_active() const { return is_active_; }

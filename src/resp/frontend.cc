@@ -40,8 +40,9 @@ Frontend::Frontend(const Parts& parts, Options options)
   context_.begun = parts.clock.now();
   const auto wall = static_cast<uint64_t>(parts.clock.wall().micros());
   context_.random_state = wall;
-  // Start at a pseudo-random SCAN cursor, so that different processes are unlikely to use the same
-  // numbers. Cursors stay below 2^53, because some clients store them in a double.
+  // A SCAN cursor is the number of a position that this process stores. Start at a pseudo-random
+  // number, so that a cursor of another process is unlikely to be mistaken for one of ours. Cursors
+  // stay below 2^53, because some clients store them in a double.
   context_.cursors.begin_at((mix64(wall ^ options.process) >> 12) + 1);
   server_.set_sessions(
       [this](Connection& connection) { return std::make_unique<Client>(context_, connection); });

@@ -56,8 +56,8 @@ class Frontend {
   void close_connections();
   // Returns this node's clients, for a CLIENT LIST that runs on another node.
   [[nodiscard]] std::string list_clients();
-  // Returns the scan position for a SCAN cursor that this process has issued, or an empty string if
-  // the cursor is unknown.
+  // A client may continue a SCAN at another process, which then asks this one what the cursor
+  // means. Returns the scan position, or an empty string if this process does not know the cursor.
   [[nodiscard]] std::string find_cursor(uint64_t cursor) {
     return context_.cursors.find(cursor).value_or("");
   }

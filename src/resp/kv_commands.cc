@@ -192,8 +192,9 @@ kv::Lifetime lifetime_from(const redis::Ttl& ttl) {
 // ---- one group ----------------------------------------------------------------------------------
 
 // A KV.* command that is waiting for its group's response. The struct owns copies of the command
-// and the fence, because it may have to be resent. That happens if a client retries a command after
-// switching between RESP2 and RESP3 (see may_have_other_protocol()).
+// and the fence, because it may have to be resent. The group only recognizes a client's retry if it
+// has the RESP version of the first attempt, so a rejected retry is resent with the other version
+// (see may_have_other_protocol()).
 struct KeyedRun {
   Place place;
   GroupId group;
@@ -316,10 +317,11 @@ using SendBatch = void (kv::Api::*)(const Verb&, const kv::WriteOptions&, verb::
 template <class Verb>
 Taken send_batch(Client& client, const KeyedCommand& command, const Verb& batch,
                  SendBatch<Verb> send) {
-  // CLIENT TRACKING with NOLOOP recognizes the client's own writes by their revisions. Only a
-  // kv::Run request reports revisions, so send the batch as a Run. All keys must then be in one
-  // group. An idempotency key (ONCE) is not allowed: a retry on a connection without NOLOOP would
-  // not be sent as a Run, so the group would not recognize it as the same request.
+  // CLIENT TRACKING with NOLOOP recognizes the client's own writes by their revisions. Only
+  // kv::Run, the request for general Redis commands, reports revisions, so send the batch as a Run.
+  // All keys must then be in one group. An idempotency key (ONCE) is not allowed: a retry on a
+  // connection without NOLOOP would not be sent as a Run, so the group would not recognize it as
+  // the same request.
   const Tracker* const tracker = client.context().tracking.find(client.connection().id());
   if (tracker != nullptr && tracker->options().is_noloop) {
     if (Route route; !client.write_options().key.none() ||
@@ -389,8 +391,8 @@ Taken check_and_send(Client& client, Arguments arguments) {
   for (const redis::KeyUse& use : command.uses) {
     command.keys.push_back(use.key);
   }
-  // A read with a fencing token (FENCE) must go through the Raft log, because the group has to
-  // record the token in its replicated state.
+  // A read with a fencing token (FENCE) must go through the Raft log, because the group records the
+  // token in order to reject earlier holders of the lock.
   if (!command.row.may_change() && !client.write_options().fence.none()) {
     return send_as_run(client, command);
   }

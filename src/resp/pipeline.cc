@@ -41,9 +41,9 @@ bool runs_lua(std::string_view commands) {
 
 void Batch::add(const redis::Command& command, Arguments arguments) {
   redis::append_command(arguments, commands);
-  // kSpeculative marks commands that replicas might not compute identically: scripts, and geo
-  // commands, whose results depend on the machine's libm. The flag alone does not make the batch a
-  // write, so a geo read can still run as a query.
+  // Replicas might compute different results for a kSpeculative command: a script, or a geo
+  // command, which depends on the machine's libm. If the batch writes, only the leader runs it, and
+  // replicates the effects. A batch of geo reads replicates nothing, so it stays a query.
   has_speculative = has_speculative || (command.flags & kSpeculative) != 0;
   writes = writes || (command.flags & (kWrite | kMayReplicate | kRunsLua)) != 0;
   is_put = (command.flags & kPut) != 0 && arguments.size() == 3;
@@ -52,8 +52,8 @@ void Batch::add(const redis::Command& command, Arguments arguments) {
 // ---- batching -----------------------------------------------------------------------------------
 
 bool Pipeline::has_room(const redis::Command& command, Arguments arguments, uint16_t slot) const {
-  // While memory is short, send each command alone. The node still accepts a SET that shrinks a
-  // value, but would reject the same SET in a batch with other commands.
+  // A node that is short of memory still accepts a SET that does not enlarge its value. It only
+  // checks for this case if the SET is sent alone (as a kv::Put), so do not batch commands then.
   if (!is_idle() && backend_.is_short_of_memory()) {
     return false;
   }
@@ -65,7 +65,8 @@ bool Pipeline::has_room(const redis::Command& command, Arguments arguments, uint
     bytes += argument.size() + 1;
   }
   // A script may only use the keys of one partition, and the batch has a single hash slot to
-  // identify that partition. So all commands in a batch with a script must have the same slot.
+  // identify that partition. So all commands must have the same slot if the batch contains a
+  // kSpeculative command, such as a script.
   const bool is_speculative = next_.has_speculative || (command.flags & kSpeculative) != 0;
   return next_.tickets.size() < kRunCommandsMax && bytes <= kRunBytesMax &&
          (!is_speculative || slot == next_.slot);
@@ -184,8 +185,8 @@ void Pipeline::send() {
   run.db = scope_.db();
   run.level = backend_.active_level();
   run.is_resp3 = (connection_.protocol() == 3) != uses_other_protocol_;
-  // With ONCE, the random seed must be constant, because the group only recognizes a retry if its
-  // bytes are the same.
+  // The seed is for commands such as SPOP. With an idempotency key (ONCE), it must be constant,
+  // because the group only recognizes a client's retry if the request has the same bytes.
   run.seed = is_once ? 0 : backend_.random() >> 40;
   // While memory is short, a script is run but undone if it adds data. Refusing all scripts would
   // also stop those that release a lock or drain a queue.
@@ -280,9 +281,9 @@ void Pipeline::on_answer(const kv::Ran& ran) {
   }
   const bool needs_log = ran.end == kv::Ran::End::kWrites || ran.end == kv::Ran::End::kTooLong;
   if (needs_log && ran.sizes.empty()) {
-    // The read-only query could not complete even the first command, so resend the batch on the
-    // write path. For a read that took too long, also request speculative execution, in which the
-    // leader runs it in time slices. Such a read changes nothing, so it adds no log entry.
+    // A read-only query stops at a command that needs to write or takes too long. Here that was the
+    // first command, so resend the batch as a write. Mark a slow read as speculative: the leader
+    // then runs it in time slices, and logs only its effects, of which there are none.
     sent_.writes = true;
     sent_.has_speculative = sent_.has_speculative || ran.end == kv::Ran::End::kTooLong;
     return send();
@@ -308,8 +309,8 @@ void Pipeline::on_answer(const kv::Ran& ran) {
     next_ = {};
     return end_batch(Status(), ran);
   }
-  // The group has run only the first commands of the batch. Send the rest from a timer instead of
-  // directly, which is fair to other clients and avoids deep recursion.
+  // The group has stopped partway through the batch, for example at a slow command. Send the rest
+  // from a timer instead of directly, which is fair to other clients and avoids deep recursion.
   deadline_ = Instant::never();
   send_later({});
 }
@@ -392,9 +393,9 @@ void Pipeline::end_batch(const Status& status, const kv::Ran& ran) {
   }
 }
 
-// Returns true for a transient failure, such as a lost leader, after which the client's connection
-// is closed. Rejections for overload or lack of memory are excluded: the command was not executed,
-// and the client must see the error. After a closed connection, it would just resend the command.
+// If the cluster gives no definite answer, for example because it has no leader, the client's
+// connection is closed, as if a Redis server had failed. Rejections for overload or lack of memory
+// are excluded: the client must see these errors, or it would reconnect and resend the command.
 bool is_unanswered(const Status& status) {
   return row_of(status.code()).retry != Retry::kNo && !is_short_of_memory(status) &&
          status.reason() != Reason::kOverloaded;

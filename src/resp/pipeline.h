@@ -51,8 +51,8 @@ struct Batch {
   bool writes = false;  // true if it must go through the log, not as a query
   bool has_speculative = false;
   bool is_put = false;  // its last command is a SET without options
-  // One ticket per command, which identifies its place among the connection's replies. Set only for
-  // a batch that Pipeline::add() has collected.
+  // Replies must be sent in command order, so each command has a ticket that reserves its position.
+  // Set only for a batch that Pipeline::add() has collected.
   std::vector<Ticket> tickets = {};
   Instant permitted_at = {};  // Scope::checked_at() when the first of these commands was accepted
   // Receives the result of a batch that was passed to Pipeline::start(). The callback must own the
@@ -61,8 +61,9 @@ struct Batch {
   kv::Run run = {};  // the caller sets the kind, the conditions and the pop id
   kv::WriteOptions options = {};
   state::ReadMode mode = {};
-  // Controls what happens if a read-only batch turns out to need a write. If false, the batch is
-  // sent again as a write. If true, `done` gets a result with End::kWrites.
+  // A batch that is sent as a read may turn out to need a write, as when a BLPOP finds an element.
+  // Normally the batch is then sent again as a write. If this flag is set, it is not resent, and
+  // `done` gets a result with End::kWrites.
   bool is_probe = false;
 };
 

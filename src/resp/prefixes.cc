@@ -64,8 +64,9 @@ Session::Taken run_once(Client& client, Arguments arguments) {
   options.once =
       state::scoped_key({caller == nullptr ? std::string_view() : caller->name(), entry->name}, id);
   if (has_age) {
-    // AGE is the time since the client's first attempt. Add the request timeout to it, because the
-    // command may wait at this node for that long before it is applied.
+    // The group rejects a retry that is so old that its id may have been discarded. AGE is the time
+    // since the client's first attempt. Add the request timeout, because the command may wait at
+    // this node for that long before it is applied.
     const auto since = static_cast<int64_t>(std::min(age, kOnceAgeMillisMax));
     options.once =
         state::repeated(options.once, Duration::millis(since) + state::Command().timeout);
@@ -73,8 +74,9 @@ Session::Taken run_once(Client& client, Arguments arguments) {
   return client.take_command_with(options, command);
 }
 
-// FENCE lock token [DOMAIN n] command: runs the command unless a larger fencing token of the lock
-// has been seen. `command` must be a command on keys, a ONCE, or an EXEC.
+// FENCE lock token [DOMAIN n] command: protects keys from a client that has lost its lock. The
+// command is rejected if its Raft group has already received a larger fencing token of that lock.
+// `command` must be a command on keys, a ONCE, or an EXEC.
 Session::Taken run_fence(Client& client, Arguments arguments) {
   Arguments command = arguments.subspan(3);
   uint64_t token = 0;

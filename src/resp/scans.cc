@@ -305,7 +305,8 @@ void start_keys(Client& client, Arguments arguments, Ticket ticket) {
                  timed(client, arguments, [found](Reply& reply) { found->write(reply); }));
 }
 
-// Starts at a random group and skips empty ones. Within a group, all keys are equally likely.
+// Implements RANDOMKEY. It picks a random Raft group, skipping empty ones, and then one of that
+// group's keys with equal probability.
 void start_randomkey(Client& client, Arguments, Ticket ticket) {
   KeyScan::Plan plan = plan_of(client);
   plan.page_items = 1;
@@ -365,9 +366,9 @@ void start_dbsize(Client& client, Arguments, Ticket ticket) {
       });
 }
 
-// Deletes the keys of the databases from `db` up to `end`, in batches. Keys that are added
-// meanwhile may be deleted, too. Only the first batch checks the caller's rights; the later ones
-// pass a null caller, which has all rights.
+// Implements FLUSHDB and FLUSHALL: deletes the keys of the databases from `db` up to `end`, in
+// batches. Keys that are added meanwhile may be deleted, too. The caller's rights are checked only
+// for the first batch; for the others, `caller` is null.
 void flush(const Place& place, redis::Db db, redis::Db end, const Caller* caller) {
   place.client().context().kv.delete_range(
       {.keyspace = kv::keyspace_of(place.client().keyspace(), db), .is_flush = true},

@@ -82,8 +82,8 @@ void Scope::recheck(Instant now) {
   }
   checked_at_ = now;
   state_ = State::kChecking;
-  // Pass no peer address, so that the limit on login attempts per address does not apply. These
-  // credentials were accepted before, so this is not password guessing.
+  // Check the stored credentials again, to pick up changed rights. Pass no peer address, so that
+  // the limit on login attempts per address does not apply: this is not password guessing.
   backend_.gate->admit(
       credentials_, /*peer=*/"",
       [this, login = logins_, owner = connection_.shared_from_this()](Result<CallerRef> admitted) {

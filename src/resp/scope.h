@@ -34,9 +34,10 @@ class Scope {
   void reset();
 
   // ---- the user ---------------------------------------------------------------------------------
-  // Logs the connection in with these credentials, and switches to the user's home keyspace.
-  // Nothing changes if the credentials are invalid, or if that keyspace does not exist. REQUIRES:
-  // access control is on.
+  // Logs the connection in with these credentials, and switches to the user's home keyspace, which
+  // is that of the user's first grant for keys. Nothing changes if the credentials are invalid, or
+  // if that keyspace does not exist.
+  // REQUIRES: access control is on.
   void log_in(const listener::Credentials& credentials, Done done);
   // Checks the credentials again if the last check is more than a second old. The check may be
   // asynchronous, for example if the password has changed. is_checking() is true while it runs.
@@ -92,7 +93,7 @@ class Scope {
   State state_ = State::kCurrent;
   CallerRef caller_;
   listener::Credentials credentials_;
-  bool has_home_ = false;  // the user has a home keyspace other than the default one
+  bool has_home_ = false;  // the user's login selects a keyspace other than the default one
   Instant checked_at_;
   // Counts logins and resets, so that recheck() can discard a result for an earlier login.
   uint64_t logins_ = 0;

@@ -75,9 +75,9 @@ Table::Table(Families families, Metrics* metrics, bool has_data_commands) : metr
             [](const Entry* left, const Entry* right) { return left->name < right->name; });
 }
 
-// Registers a command that runs in the state machine. The table may already have a command of that
-// name that the connection runs itself. That entry is then kept, and gains the subcommands that it
-// lacks. For example, the connection runs MEMORY STATS, and the state machine runs MEMORY USAGE.
+// Registers a command that runs in the state machine. Some commands are split: the state machine
+// runs MEMORY USAGE, but the connection runs MEMORY STATS. So if the table already has an entry of
+// this name, the entry is kept, and gains the subcommands that it lacks.
 void Table::add_data_command(const redis::Command& command) {
   Entry* entry = find(command.name);
   if (entry == nullptr) {

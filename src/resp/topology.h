@@ -69,8 +69,9 @@ class Topology {
   virtual void ask_for_clients(NodeId, UniqueFunction<void(std::string_view lines)> done) {
     done("");
   }
-  // Asks the other nodes for the position behind a SCAN cursor (Frontend::find_cursor).
-  // `done` gets an empty position if none of them knows the cursor.
+  // A client may continue a SCAN on another node than the one that issued its cursor. This asks the
+  // other nodes for the cursor's scan position (Frontend::find_cursor). `done` gets an empty
+  // position if none of them knows the cursor.
   virtual void ask_for_cursor(uint64_t, UniqueFunction<void(std::string_view position)> done) {
     done("");
   }

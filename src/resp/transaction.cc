@@ -15,8 +15,8 @@ namespace {
 constexpr size_t kArgumentBytes = sizeof(std::string) + sizeof(std::string_view);
 // The queued commands and the watched keys must fit into one log entry together.
 constexpr size_t kTransactionBytesMax = limits::kRequestBytesMax - 1024 * 1024;
-// The limit on commands such as INFO in one transaction (kAfterCommit). It is small because EXEC
-// starts them all at the same time.
+// The limit, per transaction, on commands such as INFO that run only after the commit. It is small
+// because EXEC starts them all at the same time.
 constexpr size_t kClusterReadsMax = 16;
 // The limit, per transaction, on slow commands that the connection runs itself, such as COMMAND
 // DOCS. EXEC runs them without yielding, and some take a millisecond.
@@ -29,8 +29,8 @@ constexpr char kTransactionsBusy[] =
 
 Transaction::Contents& Transaction::contents() {
   if (contents_ == nullptr) {
-    // It is safe to move from share_ once per transaction: a moved-from ByteShare still refers to
-    // its memory budget.
+    // share_ charges the queued commands to a memory budget. It can be moved from again for each
+    // transaction, because a moved-from ByteShare still refers to that budget.
     contents_ = std::make_unique<Contents>(std::move(share_));
   }
   return *contents_;
@@ -138,8 +138,8 @@ std::string plan_exec(const Exec& exec, Batch& batch, Route& route) {
     batch.run.watched.push_back(
         {watched.db, watched.key, watched.modified, watched.ends, watched.since});
     // A key that was missing at WATCH may since have been created and deleted again. Only the
-    // leader's change history reveals that. So the leader must execute this transaction before
-    // logging it (speculative execution), which is the only time that the history may be read.
+    // leader's change history reveals that, and applying a log entry must not read the history. So
+    // the leader executes this transaction before logging it (speculative execution).
     batch.has_speculative = batch.has_speculative || watched.modified.none();
   }
   batch.slot = route.slot;
@@ -157,7 +157,8 @@ void count_calls(const Exec& exec) {
   }
 }
 
-// Writes the replies of the committed data commands, and runs the other commands between them.
+// Writes the reply of EXEC. The Raft group has run the data commands, and `ran` has their replies.
+// The other commands, such as INFO, run now, and their replies are inserted in order.
 void write_exec(const Exec& exec, const kv::Ran& ran) {
   Client& client = exec.client;
   Connection& connection = client.connection();
@@ -171,9 +172,9 @@ void write_exec(const Exec& exec, const kv::Ran& ran) {
     size_t bytes = 0;
     for (; next != all.end() && next->is_in_machine; ++next) {
       const std::string_view one = replies.substr(bytes, size != ran.sizes.end() ? *size++ : 0);
-      // Count the error, unless it is at the very start of a reply slot, where the connection
-      // counts it automatically. An error in the first slot is never at the start, because the
-      // array header precedes it.
+      // Update the error statistics. The reply is sent in parts (see Exec), and the connection
+      // itself counts an error at the very start of a part, so skip that case. The first part
+      // always starts with the array header.
       if (one.starts_with('-') && (bytes > 0 || part == exec.parts.begin())) {
         client.on_error(next->entry->name, one.substr(1));
       }

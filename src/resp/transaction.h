@@ -58,7 +58,8 @@ class Transaction {
 
   // REQUIRES: state() is kNone.
   void begin() { state_ = State::kQueuing; }
-  // Makes EXEC fail. Does nothing outside a transaction.
+  // Makes EXEC fail, because a command was rejected after MULTI. Does nothing outside a
+  // transaction.
   void abort() {
     if (state_ == State::kQueuing) {
       state_ = State::kAborted;

@@ -21,8 +21,8 @@ class TxnWords {
   TxnWords(const TxnWords&) = delete;
   TxnWords& operator=(const TxnWords&) = delete;
 
-  // Parses "[IF ...] ... THEN n command ... [ELSE n command ...]", and keeps a copy of the words.
-  // Returns an error text, or an empty string.
+  // Parses "[IF ...] ... THEN n command ... [ELSE n command ...]", where n is the number of words
+  // in the command, and keeps a copy of the words. Returns an error text, or an empty string.
   [[nodiscard]] std::string read(Arguments words);
 
   // The commands after THEN and ELSE, and a GET for each IF comparison. The caller uses them to

@@ -210,8 +210,8 @@ void Calls::end_unsent(NodeId peer, uint64_t frame) {
   }
 }
 
-// Calls `done` later, from the event loop. A dropped frame is detected inside flush() or call(),
-// and a callback that ran there could re-enter these functions.
+// Fails a call later, from the event loop. A failure to send is detected inside flush() or call(),
+// and running `done` there could re-enter these functions.
 void Calls::end_later(Done done, Status status) {
   timer_.defer([alive = std::weak_ptr<bool>(alive_), done = std::move(done),
                 status = std::move(status)]() mutable {

@@ -71,9 +71,9 @@ std::vector<NodeId> Liveness::take_lost(Instant now) {
 
 namespace {
 
-// Round-trip samples are collected in periods of length kPeriod. The estimate is the smallest
-// sample in the current and the previous period. Timeouts grow with the estimate, but an estimate
-// below kNoise counts as zero.
+// A node lengthens its timeouts for distant peers, based on an estimate of the round-trip time. The
+// estimate is the smallest sample in the current and the previous period of length kPeriod. An
+// estimate below kNoise counts as zero.
 constexpr Duration kPeriod = Duration::seconds(3);
 constexpr Duration kNoise = Duration::millis(5);
 constexpr auto kSpanNanosMax = static_cast<uint64_t>(Duration::seconds(86'400).nanos());
@@ -112,9 +112,10 @@ Distances::Change Distances::on_item(NodeId from, std::string_view bytes, Instan
   peer.sent = sent;
   peer.heard = now;
   peer.habits = habits;
-  // Ignore implausible samples. After this machine has rebooted, the echoed timestamp may come from
-  // its earlier monotonic clock. And if the peer waited a long time before echoing it, the drift
-  // between the two clocks outweighs the network delay.
+  // The peer echoes our timestamp and says how long it has held it, which gives a round-trip
+  // sample. Ignore implausible samples. After this machine has rebooted, the echoed timestamp may
+  // come from its earlier monotonic clock. And if the peer waited a long time before echoing it,
+  // the drift between the two clocks outweighs the network delay.
   const uint64_t since = static_cast<uint64_t>(now.nanos()) - echoed;
   if (echoed != 0 && since < kSpanNanosMax && held < kPeriod &&
       add_sample(peer, Duration::nanos(static_cast<int64_t>(since)) - held, now)) {

@@ -31,8 +31,8 @@ void CatchUp::doubt(const std::vector<GroupId>& groups, Instant due) {
 }
 
 size_t CatchUp::behind(Instant now) {
-  // Stop tracking a replica once it is gone, has reached its target index, or is a learner. A
-  // learner may lag without harm, because it is not part of any quorum.
+  // Stop tracking a replica once it is gone, has applied the log index that its leader reported, or
+  // is a learner. A learner may lag without harm, because it is not part of any quorum.
   std::erase_if(doubts_, [this](const auto& each) {
     const auto& [id, doubt] = each;
     const node::Group* const here = std::as_const(node_).group(id);
@@ -77,8 +77,9 @@ constexpr Duration kBlockedMax = Duration::seconds(10);
 // The node becomes unready if one flush of the log takes this long: the disk is frozen or failing.
 constexpr Duration kDiskHangs = Duration::seconds(3);
 constexpr Duration kTransferTimeout = Duration::seconds(2);
-// How long to wait for a peer to confirm that it is ready, in addition to the round-trip time. It
-// must be short, because clients wait only a second for the status when they discover the nodes.
+// Before the cluster status lists a peer as ready, the peer is asked to confirm. This is the
+// timeout for that, in addition to the round-trip time. It must be short, because clients that
+// discover the nodes wait only a second for the status.
 constexpr Duration kConfirmTimeout = Duration::millis(500);
 // How long a node with an empty data directory waits for the cluster map before it warns of
 // possible data loss. An empty directory is normal while a new node is joining.
@@ -694,7 +695,7 @@ void collect_net(const os::Net::Counters& net, Metrics& metrics) {
               "Links refused because of a wrong cluster id or certificate.",
               net.refused_hello + net.refused_tls);
   set_counter(metrics, "quorate_net_twins_refused_total",
-              "Links refused, here or by a peer, because two processes use the same node number.",
+              "Connections between nodes refused because two processes use the same node number.",
               net.refused_twins);
 }
 
@@ -728,7 +729,7 @@ void NodeAdmin::collect() {
   set_counter(metrics, "quorate_node_snapshots_taken_total", "Snapshots taken.",
               node.snapshots_taken);
   set_counter(metrics, "quorate_node_throttled_micros_total",
-              "Time for which leaders delayed writes, because snapshots were behind.",
+              "Time for which leaders delayed writes so that writing snapshots could keep up.",
               node.throttled_micros);
   set_counter(metrics, "quorate_node_snapshots_installed_total",
               "Snapshots received and installed.", node.snapshots_installed);
@@ -747,11 +748,11 @@ void NodeAdmin::collect() {
   collect_cache(parts_.node.cache(), metrics);
   metrics
       .gauge("quorate_node_clock_behind_ms",
-             "The system clock minus the node's cluster time, in milliseconds.")
+             "How far the system clock is ahead of the cluster's common time, in milliseconds.")
       .set(parts_.node.clock().behind().millis());
   metrics
       .gauge("quorate_node_clock_skewed",
-             "1 while absolute expiry times are refused, because the clocks have jumped.")
+             "1 while expiry times such as EXAT are refused, because system clocks have jumped.")
       .set(parts_.node.is_clock_skewed() ? 1 : 0);
   const os::ProcessUsage usage = os::process_usage();
   metrics.gauge("quorate_process_resident_bytes", "Memory in use.")
@@ -792,7 +793,7 @@ void NodeAdmin::collect_layout() {
   set_counter(metrics, "quorate_node_busy_micros_total",
               "Busy time of the event loop, excluding waits for clients and the disk.",
               static_cast<uint64_t>(parts_.loop.counters().busy.micros()));
-  set_gauge(metrics, "quorate_node_format_level", "The format level of this node's release.",
+  set_gauge(metrics, "quorate_node_format_level", "The newest data format this node supports.",
             state::kFormatLevel);
   set_gauge(metrics, "quorate_cluster_format_level",
             "The active format level. It is lower than quorate_node_format_level until the upgrade "

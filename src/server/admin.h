@@ -153,8 +153,9 @@ class NodeAdmin final : public http::Admin {
   Result<Stamp> certificate_end_;
   bool stopping_ = false;
   bool is_rebuilt_ = false;
-  // True once is_level() has started catch_up_ for all local replicas. The flag is reset when a
-  // group has no leader for too long, so that the replicas are checked again after the outage.
+  // The node is ready only after its replicas have caught up with their leaders. True once that
+  // check (catch_up_) has started. Reset when a group has no leader for too long, so that the
+  // replicas are checked again after the outage.
   bool has_served_ = false;
   CatchUp catch_up_;
   const ClusterView* view_ = nullptr;

@@ -570,9 +570,9 @@ void Assembly::watch() {
 // is starting or was already unready, a new reason is logged only after kUnreadyTimeout.
 void Assembly::tell_ready(bool ready, const std::string& why) {
   const Instant now = clock_.now();
-  // `why` may contain a progress number that changes at every call. If each change restarted the
-  // kUnreadyTimeout wait, nothing would ever be logged. So while the node stays unready, the wait
-  // restarts only after a warning has been logged.
+  // A reason is logged only after it has lasted for kUnreadyTimeout. But `why` may contain a
+  // progress number that changes at every call, and would never last that long. So while the node
+  // stays unready, the wait restarts only after a warning has been logged.
   const bool is_same = why == why_ || (!ready && !why_.empty() && !is_told_);
   if (!is_same) {
     why_ = why;

@@ -67,7 +67,7 @@ class Assembly {
     // True if the process runs only this node. The node may then return freed heap memory to the
     // system.
     bool owns_heap = false;
-    // Set if other threads read the node's cache (see node::CacheOptions).
+    // The lock for the node's cache if other threads read that cache, and null otherwise.
     coherence::Exclusion* shared_cache = nullptr;
   };
 

@@ -28,8 +28,9 @@ class Chronicle {
 
   void observe(const http::ClusterStatus& status);
   void observe(const node::Counters& counters, const node::Retries& retries, Instant now);
-  // Logs the replicas that were halted or resumed since the last call. `halted` maps the group of
-  // each halted replica to the reason.
+  // A replica halts (stops applying entries) if, for example, it cannot decode an entry. Logs the
+  // replicas that were halted or resumed since the last call. `halted` maps the group of each
+  // halted replica to the reason.
   void observe_halts(const std::map<GroupId, std::string>& halted);
   // Logs a warning if the system clock has jumped since the last call.
   void observe_clock(const env::Clock& clock);

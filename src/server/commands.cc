@@ -150,7 +150,7 @@ bool is_number(const std::string& text) {
   return error == std::errc() && end == text.data() + text.size() && number > 0;
 }
 
-// The name becomes part of a file name, so only safe characters are allowed.
+// A client's name becomes part of its certificate's file name, so only safe characters are allowed.
 bool is_name(const std::string& text) {
   return text.size() <= 64 && !text.empty() && text[0] != '.' &&
          text.find_first_not_of(

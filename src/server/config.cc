@@ -303,8 +303,8 @@ class Collector {
     }
   }
 
-  // Applies the settings in the order of config_keys(), regardless of their source. So a preset is
-  // applied before the settings that override it.
+  // Applies the settings in the order of config_keys(), regardless of their source. So
+  // consensus.preset, which sets several timeouts, is applied before the settings that override it.
   void apply(Config& config) {
     for (const ConfigKey& key : config_keys()) {
       const auto at = settings_.find(key.name);
@@ -381,8 +381,7 @@ bool is_any(const Address& address) {
   return address.host == "0.0.0.0" || address.host == "::" || address.host == "[::]";
 }
 
-// True if the address `right` conflicts with listeners on `ports` consecutive ports, the first of
-// which is at the address `left`.
+// True if `right` is one of the `ports` consecutive ports that begin at the address `left`.
 bool collide(const Address& left, uint32_t ports, const Address& right) {
   return right.port >= left.port && right.port < left.port + ports && left.port != 0 &&
          (left.host == right.host || is_any(left) || is_any(right));

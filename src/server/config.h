@@ -185,9 +185,9 @@ struct ConfigSources {
 // Builds the configuration from its sources. A failure lists all errors at once, one per line.
 [[nodiscard]] Result<Config> load_config(const ConfigSources& sources);
 
-// Returns the names that a node without access control accepts in the HTTP Host header
-// (http/hosts.h). They come from the setting http.hosts and from the configured addresses of this
-// node and its peers.
+// To prevent DNS rebinding, a node without access control checks the HTTP Host header
+// (http/hosts.h). Returns the allowed names, which come from the setting http.hosts and from the
+// configured addresses of this node and its peers.
 [[nodiscard]] std::vector<std::string> host_names(const Config& config);
 
 // Warnings about settings that are valid but probably a mistake, one sentence each. They are shown

@@ -32,7 +32,7 @@ Status invalid(std::string text) { return Status(Code::kInvalidArgument, std::mo
 Status check_private(const std::string& path) {
   struct stat about {};
   return ::stat(path.c_str(), &about) == 0 && (about.st_mode & S_IRWXO) != 0
-             ? invalid(path + " contains a password, and is accessible to all users: chmod o= it")
+             ? invalid(path + " has a password but is accessible to all users; run chmod o= on it")
              : Status::success();
 }
 
@@ -84,7 +84,7 @@ Result<Declarations::Keyspace> read_keyspace(const std::string& name, const Sect
   RETURN_IF_ERROR(check_keys(
       keys, {"partitions", "keys_max", "bytes_max", "eviction", "notify_keyspace_events"}, {}));
   if (kv::database_named(name) != 0) {
-    return invalid("'" + name + "' is a database of the default keyspace");
+    return invalid("'" + name + "' is a database of the default keyspace; choose another name");
   }
   if (name == kv::kDefaultKeyspace && keys.contains("partitions")) {
     return invalid("the default keyspace must not have 'partitions'; set cluster.partitions");

@@ -37,8 +37,8 @@ struct Declarations {
   std::vector<User> users;
 };
 
-// Reads the declaration file, if `config` names one. On failure, the message lists all errors in
-// the file, one per line.
+// Reads the file that declares keyspaces and users, if `config` names one. On failure, the message
+// lists all errors in the file, one per line.
 [[nodiscard]] Result<Declarations> read_declarations(const Config& config);
 
 // Applies the keyspaces and then the users, one at a time. So a user cannot log in before its

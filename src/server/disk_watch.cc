@@ -23,8 +23,9 @@ constexpr uint64_t kHysteresisParts = 8;
 
 // A poll visits every group, so the pause between polls grows with the number of groups.
 constexpr Duration kDiskPollPausePerGroup = Duration::micros(250);
-// The minimum pause between two compactions of a slowly growing log. The actual pause grows with
-// the size of the state, so that snapshots write no more than 10 MB/s on average.
+// While the disk is nearly full, the node keeps taking snapshots to compact the log. This is the
+// minimum pause in between, unless the log has grown by a whole segment. The actual pause grows
+// with the size of the state, so that snapshots write no more than 10 MB/s on average.
 constexpr Duration kCompactionPauseMin = Duration::seconds(1);
 constexpr uint64_t kCompactedBytesPerMilli = 10'000;
 
@@ -135,8 +136,8 @@ void DiskWatch::compact_log(const std::vector<GroupId>& groups, uint64_t free_by
     node::Group& group = *parts_.node.group(id);
     // Skip a snapshot that would not fit, because it would use up the space that the log needs.
     // Estimate its size from the previous snapshot, since the state cannot grow while the disk is
-    // nearly full. Memory usage would be too high an estimate, because it includes the change
-    // history.
+    // nearly full. Memory usage would be too high an estimate, because it includes the history of
+    // recent changes, which snapshots omit.
     const uint64_t memory = group.machine().memory_bytes();
     const auto previous = saved.find(id);
     if ((previous == saved.end() ? memory : std::min(memory, previous->second)) < free_bytes) {

@@ -66,9 +66,10 @@ const json::value* own_row(const json::object& status, const Config& config) {
   return nullptr;
 }
 
-// Chooses the node id for an additional process of a machine; operators only configure the id of
-// the first process. The process keeps the latest id that the cluster status lists for it. If that
-// id was removed from the cluster, it cannot be reused, so kRejoinStep is added.
+// A machine may run several processes, each of which is a node. Operators only configure the node
+// id of the first; this function chooses the id of an additional process. The process keeps the
+// latest id that the cluster status lists for it. If that id was removed from the cluster, it
+// cannot be reused, so kRejoinStep is added.
 uint32_t usable_process_id(const json::object& status, const Config& config) {
   uint32_t usable = config.node;
   const json::value* const nodes = status.if_contains("nodes");
@@ -119,7 +120,7 @@ Result<json::object> learn(const client::Answer& answer, Config& config) {
                                                  "; start the release that the other nodes run");
   }
   config.cluster_id = id;
-  // The status also lists the meta group, which cluster_groups does not count.
+  // cluster_groups counts only data groups, so subtract the group with the cluster's metadata.
   config.cluster_groups = static_cast<uint32_t>(groups->get_array().size() - 1);
   const json::value* partitions = body.get_object().if_contains("partitions");
   if (partitions == nullptr || !partitions->is_int64() || partitions->get_int64() < 1 ||

@@ -11,9 +11,9 @@
 namespace quorate::server {
 
 // Blocks until the node is registered, and fills in the cluster's id and number of groups. It is
-// idempotent, and does nothing if the data directory already has a log. A machine may run several
-// node processes, of which only the first has a configured id. Each of the others gets a new node
-// id here if the cluster has removed its old id.
+// idempotent, and does nothing if the data directory already has a log. On a machine with several
+// node processes, only the first has a configured id. This function chooses the ids of the others:
+// each keeps its previous id, unless that id was removed from the cluster.
 [[nodiscard]] Status join_cluster(Config& config, const Log& log);
 
 }  // namespace quorate::server

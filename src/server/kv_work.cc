@@ -27,7 +27,7 @@ uint64_t string_bytes(const kv::Item& item) { return item.is_collection() ? 0 : 
 
 // ---- commands of Redis --------------------------------------------------------------------------
 
-// Copying a string smaller than this does not count as expensive work, because a pipeline of many
+// Copying a string smaller than this does not count towards throttling, because a pipeline of many
 // small copies is a normal load.
 constexpr uint64_t kLargeStringBytes = 128 * 1024;
 
@@ -149,7 +149,8 @@ bool is_search(std::string_view query) {
 }
 
 // Returns true if the query may return a lot of data, judging only by its type tag. A single-key
-// query counts as small: if the value is large, the frontends fetch it with a GetMany or a kv::Run.
+// query is not throttled. To get a large value throttled, the frontends request it with a GetMany
+// or a kv::Run instead.
 bool may_read_much(std::string_view query) {
   return !query.empty() && (is<kv::GetMany, kv::Query>(query) || is<kv::Run, kv::Query>(query) ||
                             is_search(query) || is<kv::Trail, kv::Query>(query));

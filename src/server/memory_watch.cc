@@ -21,9 +21,10 @@ constexpr Duration kIdleAfter = Duration::seconds(1);
 // Each poll measures the memory of every Raft group, so each group lengthens the poll interval.
 constexpr Duration kPausePerGroup = Duration::micros(250);
 
-// Commands that drain queues help to free memory, so they may exceed the memory limit by a reserve.
-// The reserve is 1/kDrainReserveParts of the limit, but at least kDrainReserveBytesMin. That
-// minimum covers the writes that may be accepted between two measurements of the memory.
+// Commands that drain queues may need a little memory, but help to free more, so they may exceed
+// the memory limit by a reserve. The reserve is 1/kDrainReserveParts of the limit, but at least
+// kDrainReserveBytesMin. That minimum covers the writes that may be accepted between two
+// measurements of the memory.
 constexpr uint64_t kDrainReserveParts = 8;
 constexpr uint64_t kDrainReserveBytesMin = 32 * 1024 * 1024;
 
@@ -218,7 +219,7 @@ void MemoryWatch::evict(const std::vector<GroupId>& groups) {
   if (usage_.used <= bytes_max_ || usage_.evictable == 0 || is_replaying) {
     return;
   }
-  // Compare again, because confirm_limit() may have found a higher limit.
+  // The local copy of the limit may be stale, so confirm it and compare again before evicting.
   if (!confirm_limit() || usage_.used <= bytes_max_) {
     return;
   }

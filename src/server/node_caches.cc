@@ -86,7 +86,7 @@ void collect_cache(const coherence::Front& front, Metrics& metrics) {
   set_gauge(metrics, "quorate_cache_entries", "Values in the cache of this node.", sum.entries);
   set_gauge(metrics, "quorate_cache_bytes", "Bytes of the cache of this node.", sum.bytes);
   set_gauge(metrics, "quorate_cache_modified_entries",
-            "Values that only this node has, and that are not saved yet.", sum.modified);
+            "Write-back values that only this node has, and has not saved yet.", sum.modified);
   set_gauge(metrics, "quorate_cache_exclusive_entries", "Values that only this node has cached.",
             sum.exclusive);
   set_gauge(metrics, "quorate_cache_shared_entries", "Values that other nodes may also cache.",
@@ -95,7 +95,7 @@ void collect_cache(const coherence::Front& front, Metrics& metrics) {
             "Cached values that cannot be served: they await a lease or removal.",
             sum.entries - sum.modified - sum.exclusive - sum.shared);
   set_counter(metrics, "quorate_cache_hits_total", "Reads served from the cache.", sum.hits);
-  set_counter(metrics, "quorate_cache_misses_total", "Reads sent to the leader of a group.",
+  set_counter(metrics, "quorate_cache_misses_total", "Uncached reads, sent to the group leader.",
               sum.misses);
   set_counter(metrics, "quorate_cache_evictions_total", "Values removed to make room.",
               sum.evictions);

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // NodeCaches: connects the cache service to this node's memory, to the other nodes, and to the
-// Redis servers that back its regions. The file also collects cache usage and metrics.
+// Redis servers that are the backing stores of named caches (regions). The file also collects cache
+// usage and metrics.
 #pragma once
 
 #include <cstdint>
@@ -25,7 +26,7 @@ namespace quorate::server {
 // The type tag (first byte) of a node-to-node request for cache statistics. It must differ from the
 // tags of the other node-to-node requests, which are defined in server/console/sample.h.
 inline constexpr uint8_t kAsksForCache = 4;
-// Responds to the usage request of another node.
+// Returns this node's memory usage for a cache, in response to another node's gather_usages().
 [[nodiscard]] std::string answer_usage(const node::Node& node, std::string_view question);
 // Collects the cache usage of this node and of all peers that respond, and passes it to `done`,
 // sorted by node id.

@@ -50,8 +50,8 @@ uint32_t newest_directory(const Config& machine, uint32_t process) {
   return newest;
 }
 
-// With SO_REUSEPORT, the processes would silently share their ports with another server, so check
-// first that the ports are free.
+// The processes of a machine share their client ports with SO_REUSEPORT. That would also silently
+// share a port with an unrelated server, so check first that the ports are free.
 Status check_ports(const Config& machine) {
   for (const Address& address :
        {machine.http_listen, machine.resp_listen.value_or(machine.http_listen)}) {
@@ -123,8 +123,8 @@ class Supervisor {
     // Ignore SIGHUP, which would kill the child, until the node installs its handler.
     std::signal(SIGHUP, SIG_IGN);
     sigprocmask(SIG_SETMASK, &usual_, nullptr);
-    // If the supervisor died before prctl() took effect, no SIGKILL will come, so exit instead of
-    // serving.
+    // prctl() makes the kernel kill this child when the supervisor dies. If the supervisor has died
+    // before that call, no signal will come, so exit now.
     _exit(getppid() == supervisor ? serve_(config_of_process(machine_, process)) : kExitFailed);
   }
 
@@ -274,7 +274,8 @@ int supervise(const Config& machine, const Log& log, const std::function<int(Con
   return Supervisor(machine, log, serve).run();
 }
 
-// Prometheus requires the series of a family to be adjacent, after its HELP and TYPE lines.
+// Merges the Prometheus metrics of several nodes, and adds a label "node" to each series. The
+// format requires the series of a family to be adjacent, after its HELP and TYPE lines.
 std::string join_metrics(const std::vector<MetricsOfNode>& all) {
   std::map<std::string, std::string> families;  // keyed by the HELP line
   for (const auto& [node, text] : all) {

@@ -29,10 +29,11 @@ namespace quorate::server {
 
 inline constexpr uint32_t kRejoinStep = limits::kProcessesMax * limits::kProcessNumberStep;
 
-// Derives the configuration of one process from the machine's configuration. `process` counts from
-// 0.
+// A machine's server processes share one configuration. This derives the settings of one of them,
+// such as its node id, Raft port and data directory. `process` counts from 0.
 [[nodiscard]] Config config_of_process(const Config& machine, uint32_t process);
-// Sets the node id of an additional process, and the data directory that belongs to that id.
+// Sets the node id of a process other than the machine's first. Also sets the data directory, whose
+// name follows from that id.
 void renumber_process(Config& process, uint32_t node);
 // True for every process of a machine but the first.
 [[nodiscard]] bool is_additional_process(const Config& process);

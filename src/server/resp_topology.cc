@@ -167,8 +167,8 @@ void RespTopology::ask_for_cursor(uint64_t cursor, UniqueFunction<void(std::stri
   });
 }
 
-// Collects the Sentinel addresses of the other nodes. The processes of a machine share one port, so
-// duplicate addresses are dropped.
+// Collects the Sentinel addresses of the other nodes. A machine may run several nodes, as processes
+// that share one port, so duplicate addresses are dropped.
 void RespTopology::ask_for_sentinels(UniqueFunction<void(std::vector<resp::NodeView>)> done) {
   ask_others(std::string(1, static_cast<char>(kAsksForSentinel)), false,
              [this, done = std::move(done)](const std::vector<Response>& all) mutable {

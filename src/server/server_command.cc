@@ -132,7 +132,7 @@ int exit_code_of(const Status& status) {
   }
 }
 
-// Several processes share one log, so each line names its process.
+// If the server runs as several processes, they share stderr, so each log line names its process.
 Log::Sink sink_of(const Config& config) {
   if (config.processes == 1) {
     return standard_error_sink();

@@ -13,8 +13,8 @@
 namespace quorate::server {
 namespace {
 
-// Sums receives the numbers that state machines report, and adds up those that are declared as
-// metrics.
+// Sums: adds up a service's statistics over several Raft groups. It counts only the fields that are
+// declared as metrics.
 class Sums final : public verb::QuietSink {
  public:
   void number(const verb::Field& field, uint64_t value) override {

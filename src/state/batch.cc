@@ -37,7 +37,7 @@ bool is_stand_in(std::string_view body) {
 CommandKey CommandKey::of(std::string_view text) {
   constexpr uint64_t kFirstSeed = 0x71756f7261746531;
   constexpr uint64_t kSecondSeed = 0x71756f7261746532;
-  // Setting one bit ensures that the key is never all zeros.
+  // An idempotency key of all zeros means "no key", so always set one bit.
   const uint64_t words[2] = {hash64(text, kFirstSeed), hash64(text, kSecondSeed) | 1};
   CommandKey key;
   std::memcpy(key.bytes_.data(), words, kBytes);

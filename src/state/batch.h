@@ -43,10 +43,12 @@ class CommandKey {
   // Returns true if the key is unset (all zeros). CommandKey::of() never returns an unset key.
   [[nodiscard]] bool none() const { return bytes_ == std::array<char, kBytes>{}; }
   [[nodiscard]] std::string_view view() const { return {bytes_.data(), bytes_.size()}; }
-  // Returns the bytes of the key that identify the request. They are the same in every retry.
+  // An idempotency key has two parts, name() and age(). name() identifies the request, and is the
+  // same in every retry.
   [[nodiscard]] std::string_view name() const { return view().substr(0, kBytes - kAgeBytes); }
   // Returns the last three bytes of the key. They are zero in the first attempt. In a retry they
-  // hold the time since the first attempt; see repeated() in sessions.h.
+  // hold the time since the first attempt, so that a retry that is too old to deduplicate can be
+  // rejected. See repeated() in sessions.h.
   [[nodiscard]] std::string_view age() const { return view().substr(kBytes - kAgeBytes); }
   auto operator<=>(const CommandKey&) const = default;
 
@@ -112,11 +114,12 @@ class BatchReader {
 // applied, it fails with kUnavailable.
 
 // Returns a hash of the command's service and body. It is used to detect that a client has reused
-// an idempotency key for a different request. If the body begins with a prefix from
-// begin_stand_in(), returns the hash stored there.
+// an idempotency key for a different request. For a stand-in (see above), returns the stored hash
+// of the original request.
 [[nodiscard]] uint64_t fingerprint_of(const BatchCommand& command);
-// Starts encoding a command that the leader logs in place of `original`. Returns a prefix with the
-// hash of `original`, for deduplication. The caller must append the replacement command.
+// Starts encoding a command that the leader logs in place of `original`, such as the effects of a
+// script in place of the script. Returns a prefix with the hash of `original`, for deduplication.
+// The caller must append the replacement command.
 [[nodiscard]] std::string begin_stand_in(const BatchCommand& original);
 // Returns `body` without the prefix from begin_stand_in(), if it has that prefix.
 [[nodiscard]] std::string_view without_stand_in(std::string_view body);

@@ -231,8 +231,8 @@ Status GroupMachine::apply_one(BatchCommand& command, const ApplyContext& contex
   // settings, which may change between attempts, and a retry must still match its first attempt.
   const Routing routing = take_routing(command.body);
   if (command.session == kOwnSession) {
-    // kOwnSession is a placeholder. The proposing node fills in its session id only for commands
-    // that it may retry. It has not done so here, so the command belongs to no session.
+    // A caller passes kOwnSession to ask for the proposing node's session id. The node fills that
+    // in only for commands that it may retry. It has not done so here, so there is no session.
     command.session = SessionId();
   }
   const bool gated = !command.session.none() || !command.key.none();
@@ -319,8 +319,8 @@ void GroupMachine::speculate(BatchCommand command, const ApplyContext& stamped,
   Hosted* const machine = own(command.service);
   ASSERT(machine != nullptr, "a speculative command needs a state machine for its service");
   const bool gated = !command.session.none() || !command.key.none();
-  // The sender may already have prefixed the command with a hash for deduplication (a "stand-in",
-  // see batch.h). The service's machine must not see that prefix.
+  // The sender may have prefixed the command with the hash of the original request (see "stand-in"
+  // in batch.h). Only deduplication uses that hash, so the service must not see it.
   const std::string_view body = without_stand_in(command.body);
   const bool runs = (!gated || sessions_.would_run(command, context)) && is_current(routing);
   if (runs) {
@@ -334,8 +334,8 @@ void GroupMachine::speculate(BatchCommand command, const ApplyContext& stamped,
     return;
   }
   // A speculative command, such as a script, is not logged itself: `result.command` is logged in
-  // its place. Prepend the original command's routing prefix and, if deduplication needs it, the
-  // original command's hash (see begin_stand_in()).
+  // its place. Prepend the original's routing prefix and, if needed, its hash. Deduplication
+  // compares that hash, because a retry may produce a different `result.command`.
   std::string front(whole.substr(0, whole.size() - command.body.size()));
   if (!command.key.none() || result.command.empty()) {
     front += begin_stand_in(command);
@@ -644,10 +644,9 @@ Status GroupMachine::load_staged(const RestoreStep& step) {
   }
   RETURN_IF_ERROR(staged.machine->restore_piece(step.bytes));
   staged.bytes += step.bytes.size();
-  // Reject a backup whose format version is above level_, the highest version of any applied entry.
-  // Only upgraded replicas could load such a backup, so the replicas would diverge. A valid restore
-  // command is therefore logged with the backup's version. That raises level_ on upgraded replicas,
-  // and makes older replicas halt.
+  // Replicas would diverge if only the upgraded ones could load a backup. So a valid restore is
+  // logged with the backup's format version, which halts older replicas, and raises level_ (the
+  // highest version applied) on the others. Reject a backup whose version is still above level_.
   if (staged.machine->level_ > level_) {
     return Status(Code::kPreconditionFailed, too_new(staged.machine->level_, level_));
   }

@@ -91,12 +91,13 @@ class GroupMachine {
   // unusable until a snapshot replaces it (restore_begin()).
   [[nodiscard]] bool is_paused() const { return is_paused_; }
   [[nodiscard]] Effort effort_of(ServiceId service, std::string_view command) const;
-  // Executes a command on the leader before the command is logged. end_speculation() undoes the
-  // effects (see Hosted::speculate()). `context` must describe the command's future log entry.
+  // Executes a command on the leader before it is logged, to learn what it would do.
+  // end_speculation() undoes the effects (see Hosted::speculate()). `context` must describe the
+  // command's future log entry.
   //
-  // An Effort::kSpeculative command is not logged itself: `result.command` receives its
-  // replacement. `result.changes` says whether the replacement must be logged. Deduplication may
-  // require logging even if the command changed nothing.
+  // An Effort::kSpeculative command, such as a Lua script, is not logged itself. `result.command`
+  // receives its replacement, such as the script's writes. `result.changes` says whether the
+  // replacement must be logged. Deduplication may require that even if nothing changed.
   void speculate(BatchCommand command, const ApplyContext& context, SpeculationResult& result);
   void end_speculation(Yielder* yielder);
   // Must be called for the first entry of a new leader. That leader's clock may differ from its
@@ -110,9 +111,9 @@ class GroupMachine {
   [[nodiscard]] Status query(ServiceId service, std::string_view query, Stamp now,
                              std::string& answer) const;
 
-  // Returns true if the request was routed with this group's current settings, that is, if its
-  // settings version (epoch) matches the group's. A request without an epoch always passes. See
-  // routing.h.
+  // A node may route a request with a stale copy of the settings, so the request carries the
+  // version (epoch) of that copy (routing.h). Returns true if the epoch matches the group's, or if
+  // the request has none.
   [[nodiscard]] bool is_current(const Routing& routing) const;
 
   // Returns the state machine of a service for direct reads. The pointer is valid until the next
@@ -124,9 +125,9 @@ class GroupMachine {
   // next_due() returns the earliest deadline in the state, such as a TTL or the end of a lease.
   //
   // After that time, the leader calls add_due_commands(), which appends expiry commands to `batch`
-  // for the leader to propose. Several calls may be needed to cover everything that is due. A lease
-  // does not expire if a client heartbeat in `heard` has renewed it, so a call may append nothing.
-  // The result then says how long the next call can wait, unless the state changes.
+  // for the leader to propose. Several calls may be needed. Client heartbeats renew leases without
+  // a log entry, so the leader passes them in `heard`. If they leave nothing to expire, the result
+  // says how long the next call can wait, unless the state changes.
   [[nodiscard]] Stamp next_due() const;
   Duration add_due_commands(Stamp now, const Heard& heard, BatchWriter& batch) const;
   // Like the overload above, but assumes that the leader has received no client heartbeats.
@@ -191,7 +192,8 @@ class GroupMachine {
     bool is_known = true;
   };
 
-  // A backup that is being loaded through the log into a second machine (restore.h).
+  // A backup that is being restored. It arrives in log entries, and is loaded into a second
+  // machine, so that the current state is replaced only at the end (restore.h).
   struct Staged {
     uint64_t id = 0;
     bool only_users = false;

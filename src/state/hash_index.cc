@@ -51,7 +51,8 @@ size_t HashIndex::address(uint64_t hash) const {
   return number < bucket_count_ ? number : number & (mask >> 1);
 }
 
-// Returns a bit mask of the slots with this tag. Tag 0 selects the free slots.
+// Returns a bit mask of the slots with this tag, which is the top byte of an entry's hash. Tag 0 is
+// reserved for free slots.
 uint32_t HashIndex::slots_of(const Bucket& bucket, uint8_t tag) {
   constexpr size_t kLowSlots = 8;
   uint64_t low = 0;

@@ -39,8 +39,8 @@ enum class ServiceId : uint8_t {
   kMeta = 7,  // members, groups, placement, catalogue; in group 0 only
 };
 inline constexpr size_t kServicesMax = 16;
-// The service that issues fencing tokens. To attach a token to a write, a client needs access
-// rights in this service as well.
+// The service that issues fencing tokens. A client that attaches a token to a write needs rights on
+// the token's lock in this service, in addition to the rights for the write itself.
 inline constexpr ServiceId kFenceIssuer = ServiceId::kLock;
 
 // The format level is a version number for the set of commands that a release understands. A
@@ -173,9 +173,9 @@ class Hosted {
   virtual void begin_speculation() {}
   virtual void speculate(std::string_view, const ApplyContext&, SpeculationResult&) {}
   virtual void end_speculation(Yielder*) {}
-  // Prefetches the memory that apply() uses for every command. It is called with the steps 0, 1 and
-  // 2, with other work in between, so each step can follow pointers that the previous one has
-  // fetched. Changes nothing.
+  // Loads the memory that every apply() uses into the CPU cache. A pointer cannot be followed until
+  // its own memory has arrived, so there are three calls (steps 0, 1 and 2) with other work in
+  // between. Each step follows the pointers that the previous one has fetched. Changes nothing.
   virtual void prefetch_self(int) const {}
   // Prefetches the memory that apply() will use for one particular command. prefetch() returns a
   // hint, which is passed to prefetch_more() a little later. A machine need not implement either.
@@ -208,7 +208,7 @@ class Hosted {
   // Returns the current settings version (epoch) of the given object, such as a keyspace. Requests
   // routed with a different version are rejected; see routing.h.
   [[nodiscard]] virtual uint64_t epoch_of(uint64_t) const { return 0; }
-  // Starts a snapshot of the current state. Only one source may exist at a time.
+  // Starts a snapshot of the current state. The previous SnapshotSource must have been destroyed.
   [[nodiscard]] virtual std::unique_ptr<SnapshotSource> freeze() = 0;
   // These load a snapshot. restore_begin() empties the machine, restore_piece() takes the bytes in
   // pieces of any size, and restore_end() fails if the snapshot was incomplete. After any failure
@@ -220,8 +220,9 @@ class Hosted {
   // overwrite.
   [[nodiscard]] virtual bool is_in_use() const { return false; }
   // Merges cluster metadata from a backup (`restored`) into this machine: the users and, unless
-  // `only_users` is set, the catalogue. Unlike other machines, the meta machine cannot simply be
-  // replaced by the backup, because it also describes the running cluster.
+  // `only_users` is set, the catalogue of named objects such as keyspaces. Unlike other machines,
+  // the meta machine cannot simply be replaced by the backup, because it also describes the running
+  // cluster.
   virtual void adopt(const Hosted& /*restored*/, bool /*only_users*/) {}
   [[nodiscard]] virtual uint64_t digest() const = 0;
   virtual void check_invariants() const = 0;

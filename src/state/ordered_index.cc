@@ -35,9 +35,9 @@ size_t common_prefix(std::string_view a, std::string_view b) {
 
 }  // namespace
 
-// Returns the "head" of a key: the four bytes after the prefix as a number, padded with zeros. If
-// two heads differ, they give the order of their keys. If they are equal, the full keys must be
-// compared.
+// Returns the "head" of a key: the four bytes after the prefix that all keys of its tree node
+// share, as a number, padded with zeros. If two heads differ, they give the order of their keys. If
+// they are equal, the full keys must be compared.
 uint32_t OrderedIndex::head_of(std::string_view key, size_t prefix) {
   uint32_t word = 0;
   if (key.size() >= prefix + sizeof(word)) {
@@ -119,7 +119,8 @@ size_t OrderedIndex::lower_bound(const Node& node, std::string_view key) const {
     const uint32_t* const end = node.heads + node.count;
     high = static_cast<size_t>(std::upper_bound(node.heads + high, end, head) - node.heads);
   }
-  // Read full keys only where the cached four bytes (heads) tie: each read may be a cache miss.
+  // The keys in [low, high) have the same four cached bytes as `key`. Only these are compared in
+  // full, because reading a full key may be a CPU cache miss.
   while (low < high) {
     const size_t middle = (low + high) / 2;
     if (entries_.key(node.refs[middle]) < key) {
@@ -301,7 +302,7 @@ Ref OrderedIndex::erase(std::string_view key) {
   ASSERT(root_ != nullptr && size_ > 0);
   const Ref ref = erase_from(*root_, key, Fences{});
   --size_;
-  // An inner node without a separator has one child, which becomes the root.
+  // Merges may have left the root with no keys and a single child. That child becomes the root.
   while (!root_->is_leaf && root_->count == 0) {
     Inner* const top = inner(root_);
     root_ = top->children[0];

@@ -76,9 +76,9 @@ class OrderedIndex {
   void insert(Ref ref);
   // Removes the key and returns its entry. REQUIRES: the entry exists and has not been freed.
   Ref erase(std::string_view key);
-  // These load memory into the CPU cache ahead of a search. Call prefetch() first, to load the root
-  // node. A little later, call prefetch_leaf(), which loads the rest of the root node (its arrays)
-  // if the root is a leaf.
+  // These load memory into the CPU cache ahead of a search. prefetch() loads the header of the root
+  // node. prefetch_leaf() reads that header, so call it a little later. If the root is a leaf, it
+  // loads the rest of the node.
   void prefetch() const { fetch_ahead(root_); }
   void prefetch_leaf() const {
     if (root_ != nullptr && root_->is_leaf) {
@@ -93,9 +93,9 @@ class OrderedIndex {
       entries_.prefetch(root_->refs[0]);
     }
   }
-  // Updates the index after an entry has moved from block `from` to block `to`. Returns false if
-  // the block held one of the tree's own separator keys and not an indexed entry. REQUIRES: neither
-  // block has been freed.
+  // Updates the index after an entry has moved in memory from `from` to `to`. The tree's separator
+  // keys are allocated among the entries, so they can move too; for those it returns false.
+  // REQUIRES: neither block has been freed.
   bool replace(Ref from, Ref to);
   // Frees the nodes and separators, but not the indexed entries.
   void clear();

@@ -101,8 +101,9 @@ class Proposer {
   // it and records the renewal only in memory. If the answer is ok, no leader, present or future,
   // will expire these leases until their full duration has passed since this call.
   virtual void heartbeat(const Query& beat, Done done) { query(beat, std::move(done)); }
-  // REQUIRES: the listener is not yet registered, and is removed before it is destroyed. The
-  // default implementation never calls the listener, so a caller must also poll.
+  // Registers a listener that is called after entries have been applied. REQUIRES: the listener is
+  // not yet registered, and is removed before it is destroyed. The default implementation never
+  // calls the listener, so a caller must also poll.
   virtual void add_listener(AppliedListener&) {}
   virtual void remove_listener(AppliedListener&) {}
   // Reports that background work has failed and will be retried. `work` must be a one-word string

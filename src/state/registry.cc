@@ -7,8 +7,8 @@
 namespace quorate::state {
 
 // A successful answer may contain errors, such as those of single operations in a batch. An answer
-// that includes the messages of these errors begins with this byte instead of Code::kOk; see
-// encode_ok().
+// that includes the messages of these errors begins with this byte instead of Code::kOk, so that
+// without_words() knows that there are messages to strip. See encode_ok().
 static constexpr uint8_t kOkWithWords = 0x40;
 // This bit is set in an error's code byte if a Reason byte follows.
 static constexpr uint8_t kWithReason = 0x80;
@@ -83,8 +83,8 @@ std::string_view without_words(std::string_view answer, std::string& room) {
   return room;
 }
 
-// The first byte of the query made by encode_ready_query(). No query of a service starts with this
-// byte (verb/bytes.h).
+// A "ready query" asks how many items some objects, such as queues, have for blocked clients. This
+// first byte tells it apart from a service's own queries, which never start with it (verb/bytes.h).
 static constexpr uint8_t kReadyTag = 0xff;
 
 std::string encode_ready_query(const std::vector<std::string>& subjects) {

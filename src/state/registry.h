@@ -116,7 +116,8 @@ void encode_status(const Status& status, std::string& out);
 // those of single operations in a batch. `words` holds the messages of those errors. They are
 // stored separately, so that without_words() can strip them.
 void encode_ok(std::string_view words, std::string& out);
-// Returns the messages written by encode_ok(); empty if there are none or they were stripped.
+// Returns the error messages inside a successful answer, such as those of failed operations in a
+// batch (see encode_ok()). The result is empty if there are none or they were stripped.
 [[nodiscard]] std::string_view words_of(std::string_view answer);
 // Strips the error messages from an answer before it is stored for retries. Their wording may
 // differ between releases, so they must not become part of the replicated state. The result points

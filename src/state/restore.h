@@ -2,15 +2,15 @@
 // RestoreStep: the commands that replace the state of a running group with the image of a backup.
 //
 // The image goes through the Raft log in pieces, so that every replica gets it in the usual way.
-// Each replica loads the pieces into a second, "staged" machine, while the group keeps serving its
-// old state. The last step swaps the two. A client stages all groups before it commits any, so a
-// backup that one group rejects changes nothing.
+// Each replica loads the pieces into a second, "staged" state machine, while the group keeps
+// serving its old state. The last step swaps the two. A client stages all groups before it commits
+// any, so a backup that one group rejects changes nothing.
 //
 //   begin --> load, load, ... load (is_last) --> commit
 //                  `--------------------------> cancel, which the leader proposes after a timeout
 //
-// Every step is idempotent. Snapshots do not contain the staged machine, so a group takes no
-// snapshot during a restore.
+// Every step is idempotent. Snapshots do not contain the backup data that has been loaded so far,
+// so a group takes no snapshot during a restore.
 //
 //   step = kind u8, id u64, offset varint, is_last u8, only_users u8, bytes to the end
 #pragma once
@@ -28,7 +28,7 @@ namespace quorate::state {
 inline constexpr Duration kRestoreTimeout = Duration::seconds(300);
 
 // One step of a restore, logged as a command for ServiceId::kNode. The first byte of the command is
-// the Kind. No Kind is 0, because a first byte of 0 identifies the command ExpireSessions.
+// the Kind. No Kind is 0, because ExpireSessions, another command for that service, begins with 0.
 struct RestoreStep {
   enum class Kind : uint8_t { kBegin = 1, kLoad = 2, kCommit = 3, kCancel = 4 };
 
@@ -38,7 +38,8 @@ struct RestoreStep {
   bool is_last = false;  // for kLoad: the image ends after `bytes`
   // For kBegin: if true, only the backup's users and API tokens are restored. Each group keeps its
   // data, and need not be empty. As in a full restore, the kCommit step raises the lower bound for
-  // new fencing tokens (ApplyContext::token_floor).
+  // new fencing tokens (ApplyContext::token_floor), so that they exceed those issued before the
+  // backup.
   bool only_users = false;
   std::string_view bytes = {};
 };

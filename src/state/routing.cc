@@ -6,8 +6,9 @@
 namespace quorate::state {
 namespace {
 
-// The first byte of a routing prefix. It cannot be mistaken for the type tag with which a command
-// begins, because no service has enough commands to reach this value.
+// The first byte of the optional request prefix that holds the version of the sender's routing
+// settings. It cannot be mistaken for the type tag with which a command begins, because no service
+// has enough commands to reach this value.
 constexpr uint8_t kRoutedMark = 0xfe;
 
 }  // namespace

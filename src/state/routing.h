@@ -30,7 +30,8 @@ struct Routing {
   bool operator==(const Routing&) const = default;
 };
 
-// Appends the routing prefix of a request, or nothing if routing.none().
+// Appends the prefix that says which version of the settings was used to route a request. Appends
+// nothing if routing.none().
 void begin_routed(const Routing& routing, std::string& out);
 
 // Removes the routing prefix, if any, from `body`, and returns the decoded prefix.
@@ -46,7 +47,7 @@ void begin_routed(const Routing& routing, std::string& out);
   return status.reason() == Reason::kSettingsChanged;
 }
 // Returns a copy of `failure` with the given code, and with `prefix` prepended to the message. The
-// copy keeps the Reason only if is_misrouted(failure) is true.
+// Reason is dropped, except that a misrouted request stays recognizable, so that it can be retried.
 [[nodiscard]] Status recoded(const Status& failure, Code code, std::string_view prefix = {});
 
 }  // namespace quorate::state

@@ -24,9 +24,9 @@ constexpr uint8_t kKept = 1;
 
 constexpr int64_t kAgeUnitMillis = 100;
 constexpr int64_t kAgeMax = (1 << 24) - 1;
-// The number of stored answers that are evicted at once when there are too many. Evictions are
-// batched because each batch also rewrites the record kForgottenKey, which costs as much as
-// evicting several answers.
+// The number of stored answers that are evicted at once when there are too many. Each eviction
+// round also records up to which time answers are lost (kForgottenKey). That write costs as much as
+// evicting several answers, so evictions are batched.
 constexpr int kForgottenAtOnce = 16;
 
 // Builds a table key in a fixed buffer. Each command needs several keys, so they must not allocate.
@@ -138,9 +138,9 @@ ApplyContext Sessions::foreseen(const ApplyContext& context) const {
           leaps ? leapt_ + (context.at - leader_since_) : leapt_, nullptr, token_floor_};
 }
 
-// Records that the group was restored from a backup. `leapt_` is the sum of all clock jumps at
-// leader changes, and a state machine must never see it decrease. The restored state machines have
-// seen the backup's value, so keep the larger of that value and the current one.
+// Records that the group was restored from a backup. A new leader's clock may differ from the old
+// leader's. `leapt_` sums up these jumps, so that they do not count as elapsed time. A state
+// machine must never see the sum decrease, so keep the larger of the current sum and the backup's.
 void Sessions::note_restore(uint64_t id, const Sessions& restored, Stamp at) {
   leapt_ = std::max(leapt_, restored.leapt_);
   store_leap();
@@ -218,8 +218,9 @@ Sessions::Verdict Sessions::admit_key(const BatchCommand& command, const ApplyCo
   return repeat(reader, answer);
 }
 
-// Returns true if a command executed at time `sent` or later might no longer have a stored answer,
-// because the answer has expired or was evicted.
+// A retry with an unknown idempotency key may only be executed if its first attempt, at time
+// `sent`, would still be remembered. Returns true if it might not be, because answers of that age
+// have expired or were evicted.
 bool Sessions::may_have_forgotten(Stamp sent, Stamp now) const {
   const auto forgotten = table_.find(kForgottenKey);
   return sent <= now - Duration::millis(limits::kKeyedAnswerMillis) ||

@@ -63,10 +63,11 @@ namespace quorate::state {
 // node.
 [[nodiscard]] CommandKey scoped_key(std::initializer_list<std::string_view> scope,
                                     std::string_view name);
-// Returns a copy of `key` that records the age of a retry, `since`. The group refuses the retry if
-// it may already have dropped answers of that age. `since` must be an upper bound on the time from
-// the first attempt until the retry is applied. The age is stored in the key's last three bytes,
-// which are zero in CommandKey::of(). If the key already has a larger age, the larger age is kept.
+// Stored answers are dropped after a while, so a late retry could be executed twice. To prevent
+// that, this function returns a copy of `key` with the age of the retry, `since`. The group refuses
+// the retry if it may already have dropped answers of that age. `since` must be an upper bound on
+// the time from the first attempt until the retry is applied. The age is stored in the key's last
+// three bytes, which are zero in CommandKey::of(). An existing larger age is kept.
 [[nodiscard]] CommandKey repeated(const CommandKey& key, Duration since);
 // Returns the age that repeated() has stored in the key, or zero if there is none.
 [[nodiscard]] Duration age_of(const CommandKey& key);
@@ -138,8 +139,9 @@ class Sessions : private Table::RestoreObserver {
   // reject it. REQUIRES: the command has a session or an idempotency key.
   [[nodiscard]] Verdict admit(const BatchCommand& command, const ApplyContext& context,
                               std::string& answer) const;
-  // Returns the context for executing a command speculatively, before it is logged. The result is
-  // the same as that of attended(), but no clock jump is recorded in the state.
+  // The leader runs some commands, such as scripts, before it logs them (speculative execution).
+  // Returns the context for such a run: the same as from attended(), but without changing the
+  // state.
   [[nodiscard]] ApplyContext foreseen(const ApplyContext& context) const;
   // True if admit() would return kRun now. REQUIRES: as for admit().
   [[nodiscard]] bool would_run(const BatchCommand& command, const ApplyContext& context) const;
@@ -203,8 +205,8 @@ class Sessions : private Table::RestoreObserver {
   Due leases_;                // every session
   Due keyed_;                 // every keyed answer, by its age
   SlotAnswers slot_answers_;  // not part of the replicated state
-  // `leapt_` is the sum of all clock jumps at leader changes. It and `leader_since_` are cached
-  // copies of the record "t" in table_, because every command needs them.
+  // `leapt_` is the sum of all clock jumps at leader changes. It and `leader_since_` are stored in
+  // table_ (under the key "t"), and cached here because every command needs them.
   Duration leapt_;
   Stamp leader_since_;  // timestamp of a new leader's first entry; zero once a command has followed
   uint64_t token_floor_ = 0;  // from the record "r"

@@ -226,8 +226,8 @@ void Slab::compact(const OnMoved& on_moved) {
 size_t Slab::evacuate(uint32_t number, const OnMoved& on_moved) {
   const uint16_t size_class = chunks_[number].size_class;
   const size_t bytes = bytes_of(size_class);
-  // Take the chunk off the list of chunks with free space, so that its blocks are not moved back
-  // into the same chunk.
+  // Compaction empties this chunk by reallocating its blocks. First take it off the list of chunks
+  // with free space, so that the blocks do not land in it again.
   unlink(number);
   std::vector<Ref> moved;
   for (const uint16_t block : live_blocks(chunks_[number])) {
@@ -243,7 +243,7 @@ size_t Slab::evacuate(uint32_t number, const OnMoved& on_moved) {
   for (const Ref ref : moved) {
     free(ref, bytes);
   }
-  // Blocks that the compaction itself has freed must not trigger another compaction.
+  // freed_bytes_ triggers the next compaction, so do not count blocks that were merely moved.
   freed_bytes_ -= moved.size() * bytes;
   if (chunks_[number].base != nullptr && chunks_[number].live == 0) {
     release(number);

@@ -65,7 +65,8 @@ class Slab {
   static constexpr size_t kSmallBytesMax = 8 * 1024;
 
   Slab() = default;
-  // The first `narrow_chunks` chunks have 64 KiB each; later ones may have up to 1 MiB.
+  // For tests, which need to reach the larger chunks without allocating 8 GiB first. The first
+  // `narrow_chunks` chunks have 64 KiB each; later ones may have up to 1 MiB.
   explicit Slab(uint32_t narrow_chunks) : narrow_chunks_(narrow_chunks) {}
   Slab(const Slab&) = delete;
   Slab& operator=(const Slab&) = delete;

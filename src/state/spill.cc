@@ -144,8 +144,9 @@ void Spill::recall(uint64_t number, Block& block) {
   (void)leave_file(number);  // the range may be written again, so do not discard it
 }
 
-// Each page counts the items that overlap it. Adds `change` to the count of every page that `item`
-// overlaps, and returns true if any of those pages is now unused.
+// Each page counts the items that overlap it, so that unused pages can be freed on disk. Adds
+// `change` to the count of every page that `item` overlaps, and returns true if any of those pages
+// is now unused.
 bool Spill::count_pages(Block& block, const Spilled& item, int change) const {
   if (item.bytes > block_bytes_) {
     return false;
@@ -314,8 +315,8 @@ void Spill::written(uint64_t number, bool is_written) {
     drop(found);
   } else if (block.items == 0) {
     // An empty block cannot be dropped while a snapshot is in progress, so release() must drop it
-    // afterwards. release() visits only the blocks that have an item in removed_. A block that
-    // became empty before the snapshot began has no such item, so add a dummy item.
+    // when the snapshot ends. release() visits only the blocks that have an item in removed_. A
+    // block that became empty before the snapshot began has no such item, so add a dummy item.
     removed_.push_back({.address = address_of(number), .bytes = 1});
   }
 }

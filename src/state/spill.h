@@ -70,8 +70,8 @@ class Spill {
   void put(const Spilled& item, std::string_view bytes, When when = When::kNow);
   // Must be called after the last put() of a restore. `end` is the address of the next item. If the
   // block at that address is in a file, this function reads it back into memory so that items can
-  // be added. They cannot be added in the file, because parts of the block's file range may get
-  // discarded, and a discarded range must not be written again.
+  // be added. They cannot be added in the file: unused file ranges are freed by punching holes, and
+  // a hole must not be written again.
   void end_restore(uint64_t end);
   void remove(const Spilled& item);
   void clear();

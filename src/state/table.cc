@@ -15,8 +15,9 @@ namespace {
 
 constexpr char kAbsent = 0;
 constexpr char kPresent = 1;
-// The maximum number of keys that one call of next() visits. The byte limit alone does not bound
-// the time, because keys added since freeze() are skipped without producing bytes.
+// A snapshot is written in pieces, one per call of Source::next(). This limits the keys that one
+// call visits. The byte limit alone does not bound the time, because keys added since freeze() are
+// skipped without producing bytes.
 constexpr size_t kStepsMax = 2'000;
 // The maximum size of an entry's header in a snapshot: two varints.
 constexpr size_t kImageHeaderBytesMax = 20;

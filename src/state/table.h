@@ -110,7 +110,7 @@ class Table {
   explicit Table(std::optional<char> unhashed = std::nullopt);
   Table(const Table&) = delete;
   Table& operator=(const Table&) = delete;
-  // REQUIRES: no snapshot source is alive.
+  // REQUIRES: the SnapshotSource returned by freeze(), if any, has been destroyed.
   ~Table();
 
   // The result of a lookup, which put() and erase() can use without searching again. It stays valid
@@ -224,7 +224,8 @@ class Table {
   // the old records that a snapshot needs.
   [[nodiscard]] size_t used_bytes() const;
   [[nodiscard]] uint64_t digest() const { return digest_; }
-  // Counts lookups and cursor steps (see kCommandWorkMax). It is not part of the replicated state.
+  // Counts lookups and cursor steps, so that tests can detect a command that does too much work
+  // (kCommandWorkMax). The count is not part of the replicated state.
   [[nodiscard]] uint64_t work() const { return work_; }
 
   // Starts a snapshot of the current state. The returned source can be read while the table
@@ -255,9 +256,9 @@ class Table {
 
  private:
   class Source;
-  // The state of a snapshot in progress. `aside` holds the old state of keys that were changed
-  // before the snapshot reached them: the byte 1 followed by the old record, or the byte 0 if the
-  // key did not exist at freeze().
+  // The state of a snapshot in progress. The snapshot must show the table as it was at freeze(). So
+  // if a key changes before the snapshot has reached it, `aside` saves its old state: the byte 1
+  // followed by the old record, or the byte 0 if the key did not exist.
   struct Freeze {
     std::string cursor;  // last key that was written
     bool has_cursor = false;

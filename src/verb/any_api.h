@@ -56,8 +56,8 @@ namespace detail {
 [[nodiscard]] bool read_arguments(MutableValue verb, FieldSource& source, PrintableDone& done);
 void deliver_answer(Printable answer, const Origin& origin, PrintableDone& done);
 
-// Wraps `done` in a callback that takes a typed answer. To keep the binary small, this function is
-// not inlined and is a template of the answer's type only, so that many verbs share one copy.
+// Returns a callback that converts a typed response to a Printable and passes it to `done`. To keep
+// the binary small, it is not inlined, so all requests with the same response type share one copy.
 template <class Answer>
 [[gnu::noinline]] OnAnswer<Answer> as_printable(PrintableDone& done) {
   return [done = std::move(done)](const Result<Answer>& answer, const Origin& origin) mutable {

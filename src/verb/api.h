@@ -46,7 +46,8 @@ class AnyCalls : public Polled {
  public:
   // Cancels the wait of a client that has disconnected. Its `done` is never called.
   virtual void give_up(uint64_t call) = 0;
-  // Returns the number of waiting clients.
+  // Returns the number of clients that are blocked in a call, such as consuming from an empty
+  // queue.
   [[nodiscard]] virtual size_t waiting() const = 0;
 };
 
@@ -127,7 +128,7 @@ class Api : public ApiBase {
 
   // ---- calls to an explicit group, used to route partitioned objects (M::Spread) ----------------
   // Proposes `command` to the given group, and decodes the response as V::Answer. `command` is
-  // either of type V or a wrapper around a V.
+  // either of type V or a wrapper around a V, such as M::Fenced, which adds a fencing token.
   template <class V, class Command>
   void propose_to(GroupId group, const Command& command, const CallOptions& options,
                   DoneOf<V> done);
@@ -142,7 +143,8 @@ class Api : public ApiBase {
                                               DoneOf<V> done);
   // Builds the Wait (waiters.h) for a call that blocks in `group`. Each attempt is made through
   // `send(verb, options, on_answer)`. If an attempt succeeds after the client has disconnected, the
-  // command from the verb's undo() is sent in the same way, to give back what the attempt took.
+  // command from the verb's undo() is sent in the same way, to give back what the attempt took. For
+  // example, a Consume is undone by a Nack.
   template <class V, class Send>
   [[nodiscard]] Waiters::Wait wait_at(GroupId group, std::shared_ptr<Kept<V>> kept, Send send);
 
@@ -491,7 +493,8 @@ Waiters::Wait Api<M>::wait_at(GroupId group, std::shared_ptr<Kept<V>> kept, Send
 
 // ---- all groups ---------------------------------------------------------------------------------
 
-// Tells gather_pages() how to decode, merge and encode the answers to a query.
+// A query to all groups, such as a listing of queues, gets one page from each group. This struct
+// tells gather_pages() how to decode these pages, merge them and encode the result.
 template <class M>
 template <class V>
 struct Api<M>::PagesOf {

@@ -53,8 +53,8 @@ inline constexpr uint8_t kPositionMask = (1u << kPositionBits) - 1;
 }  // namespace verb_tag
 inline constexpr uint8_t kEveryVersion = UINT8_MAX;
 
-// Finds the oldest encoding version that can hold a command or query. Newer fields do not count if
-// they have their default values.
+// Finds the oldest encoding version that can hold a command or query, so that older releases can
+// read it whenever possible. Newer fields do not count if they have their default values.
 class VersionOf {
  public:
   template <class T>
@@ -226,8 +226,8 @@ class RecordToBytes {
 
 class FromBytes {
  public:
-  // A response may have fields that hold errors. The messages of those errors are encoded at the
-  // start of the response, not in the fields. Pass the messages as `words`; see words_of().
+  // If fields of a response hold errors, their messages are encoded at the start of the response,
+  // where they are easy to strip. Pass those messages as `words`; see words_of().
   explicit FromBytes(Reader& reader, std::string_view words = {}, uint8_t version = 0)
       : reader_(reader), words_(words), version_(version) {}
 
@@ -277,7 +277,7 @@ class FromBytes {
     }
   }
 
-  // Reads the tag and the fields of one alternative.
+  // Reads a variant: the tag byte that selects the alternative, and then that alternative's fields.
   template <class Variant>
   void take_variant(Variant& variant) {
     const uint8_t tag = reader_.u8();
@@ -370,9 +370,9 @@ class RecordFromBytes {
   bool ends_unset_ = false;
 };
 
-// Appends the encoding of a command or query, and returns the format level needed to decode it.
-// `Variant` is the std::variant of the service's commands or queries. `verb` may be that variant or
-// one of its alternatives.
+// Appends the encoding of a command or query, and returns the format level (the cluster-wide data
+// format version) needed to decode it. `Variant` is the std::variant of the service's commands or
+// queries. `verb` may be that variant or one of its alternatives.
 template <class Variant, class T>
 uint8_t write_verb(const T& verb, std::string& out) {
   ToBytes to(out);
@@ -384,8 +384,8 @@ uint8_t write_verb(const T& verb, std::string& out) {
   return to.level();
 }
 
-// Returns the format level needed to decode a command or query, given its tag byte. The tag holds
-// the request's type (an index into the variant) and its encoding version.
+// Returns the format level (the cluster-wide data format version) needed to decode a command or
+// query. `tag` is the request's first byte, which holds its type and its encoding version.
 template <class... V>
 [[nodiscard]] uint8_t level_of_tag(uint8_t tag, std::type_identity<std::variant<V...>>) {
   constexpr std::array<std::array<uint8_t, 4>, sizeof...(V)> kLevels = {verb_of<V>().levels...};
@@ -394,8 +394,8 @@ template <class... V>
   return kLevels[position][tag >> verb_tag::kPositionBits];
 }
 
-// Appends the encoding of a value, such as a record. A command struct is written without a type
-// tag. read_value() reverses this function.
+// Appends the encoding of a value, such as a record. Unlike write_verb(), it writes no byte that
+// identifies a struct's type. read_value() reverses this function.
 template <class T>
 void write_value(const T& value, std::string& out) {
   if constexpr (FieldsValue<T>) {
@@ -460,9 +460,9 @@ class OwnedVerb {
   V verb_ = {};
 };
 
-// Returns the error that a response struct represents, or success if it represents none. A struct
-// that describes an error in detail has a method refusal(), which returns the plain Status. That
-// Status is encoded first, so groups and clients treat the response like any other failure.
+// Some response structs describe a failure in detail. Such a struct has a method refusal(), which
+// returns the failure as a plain Status. This function returns that Status, or success for any
+// other struct. The Status is encoded first, so groups and clients see an ordinary failure.
 template <class T>
 [[nodiscard]] Status refusal_of(const T& chosen) {
   if constexpr (requires { chosen.refusal(); }) {
@@ -472,9 +472,8 @@ template <class T>
   }
 }
 
-// Inserts error messages (`words`) at the start of an encoded response; see encode_ok(). The
-// response itself is a success, and the messages belong to errors in its fields. The response
-// starts at offset `begin` of `out`.
+// A successful response may contain errors in its fields, and their messages (`words`) are stored
+// at its start; see encode_ok(). This inserts them into the response at offset `begin` of `out`.
 inline void put_words_first(std::string_view words, size_t begin, std::string& out) {
   ASSERT(code_of(std::string_view(out).substr(begin)) == Code::kOk,
          "only a successful result may contain nested errors");

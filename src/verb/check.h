@@ -126,7 +126,7 @@ template <class T>
 template <class V>
 class Checked {
  public:
-  // The verb must outlive the result.
+  // Validates the command or query `verb`, which must outlive the result.
   [[nodiscard]] static Result<Checked> of(const V& verb) {
     RETURN_IF_ERROR(check(verb));
     return Checked(verb);

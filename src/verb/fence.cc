@@ -9,8 +9,9 @@
 namespace quorate::verb {
 namespace {
 
-// A write extends the TTL of its stored fencing token only if the TTL would grow by at least this
-// much. So most writes need not update the token's record.
+// A group stores each lock's largest fencing token with a TTL of kFenceKept. A write extends that
+// TTL only if it would grow by at least this much. So most writes need not update the token's
+// record.
 constexpr Duration kEndStep = kFenceKept / 8;
 
 std::string shown(std::string_view lock) {

@@ -275,7 +275,7 @@ struct MutableType {
   uint32_t bytes;                                // sizeof
   std::span<const std::string_view> names = {};  // the names of an enumeration's values
 
-  // For containers.
+  // These members are set only for containers, such as lists and optionals.
   const MutableType* item = nullptr;
   void* (*add_item)(void* container) = nullptr;
   void (*add_pair)(void* list, std::string_view name, std::string_view value) = nullptr;

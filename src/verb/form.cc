@@ -139,7 +139,7 @@ std::optional<size_t> FieldInput::choose(const Field& field, std::string_view wo
 
 namespace {
 
-// The visitor that writes an answer to a sink.
+// The visitor that writes the fields of a command's result to a client's response (FieldSink).
 class FieldOutput final : public ConstVisitor {
  public:
   explicit FieldOutput(FieldSink& sink) : sink_(sink) {}

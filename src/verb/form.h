@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// Form: the interface between verbs and protocols. A protocol implements FieldSource and FieldSink
-// once for all services, and a service only declares its fields, so neither depends on the other.
+// Form: the interface between verbs (the services' commands and queries) and protocols. A protocol
+// implements FieldSource and FieldSink once for all services, and a service only declares its
+// fields, so neither depends on the other.
 //
 //   request  --> FieldSource --> FieldInput --> the fields of a verb
 //   response <-- FieldSink   <-- Printable  <-- the fields of an answer
@@ -68,7 +69,7 @@ class FieldSource {
   Status first_error_;
 };
 
-// FieldSink: a response, to which the fields of an answer are written.
+// FieldSink: encodes the fields of a result as a response in one protocol, such as JSON or RESP.
 class FieldSink {
  public:
   virtual ~FieldSink() = default;

@@ -30,7 +30,8 @@ struct Gathered {
   // answer.
   std::vector<std::string> answers;
   size_t bytes = 0;
-  // Merges the answers that have arrived, and sets `bytes`.
+  // Called to save memory when `bytes`, the total size of `answers`, exceeds kGatheredBytesMax.
+  // Merges the answers that have arrived into one, and updates `bytes`.
   UniqueFunction<void(Gathered&)> merge;
   UniqueFunction<void(Gathered&)> finish;
 };

@@ -154,7 +154,7 @@ void state_needs(const V& verb, Sink& needs) {
   }
 }
 
-// Needs: compares the rights that a verb requires with those of the caller.
+// Needs: compares the rights that a command or query requires with those of the caller.
 class Needs {
  public:
   Needs(const Caller& caller, ServiceId service) : caller_(caller), service_(service) {}

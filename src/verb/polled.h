@@ -27,8 +27,8 @@ class Polled {
 // constructor that takes the Proposer.
 class Companion : public Polled {
  public:
-  // Writes the task's statistics to `sink`. The fields whose Rule names a metric are exported as
-  // metrics.
+  // Writes the task's statistics to `sink`, as named fields. A field is also exported as a metric
+  // if its declaration (its Rule) gives a metric name.
   virtual void report(FieldSink& sink) const = 0;
 };
 

@@ -122,11 +122,11 @@ struct Verb {
   // command-line tool reports a failure if that list is not empty.
   std::string_view undone = {};
   uint8_t version = 0;  // the newest version; raise it for each appended field
-  // levels[v] is the format level (see kFormatLevel) that a cluster needs for version v of this
-  // operation.
+  // Old nodes cannot decode a new version of an operation. levels[v] is the format level (see
+  // kFormatLevel) to which the cluster must be upgraded before version v may be used.
   std::array<uint8_t, 4> levels = {};
   std::string_view details = {};  // documentation that follows `text`
-  // The call may block, so its latency says nothing about the server.
+  // The call may block, for example on a lock, so the console leaves it out of latency statistics.
   bool waits = false;
 };
 
@@ -211,8 +211,8 @@ concept Declared = requires {
 
 inline constexpr Verb kSinceFirst = {};
 // Returns the Verb that describes the command or query T. A public operation declares its Verb as
-// T::kVerb. An internal operation declares T::kInternal, but only if the operation was added or
-// extended after the first release.
+// T::kVerb. An internal operation needs a Verb only for its version and format levels. So it
+// declares T::kInternal only if it was added or extended after the first release.
 template <class T>
 constexpr const Verb& verb_of() {
   if constexpr (Declared<T>) {

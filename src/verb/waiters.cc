@@ -24,9 +24,10 @@ constexpr Duration kRetryPause = Duration::millis(100);
 constexpr size_t kSeenAtOnce = 32;
 // The maximum number of awaited objects (such as queues) in one query to a leader.
 constexpr size_t kAskedAtOnce = 1'000;
-// Some clients can be served by any of several groups. After a request to one group fails, the next
-// kPassesMax such clients try the other groups first (see Group::passes). The number is small, so
-// that the failed group is soon used again even if this node never sees it recover.
+// Some clients, such as consumers of a partitioned queue, can be served by any of several groups.
+// After a request to one group fails, the next kPassesMax such clients try the other groups first
+// (see Group::passes). The number is small, so that the failed group is soon used again even if
+// this node never sees it recover.
 constexpr uint32_t kPassesMax = 100;
 
 }  // namespace
@@ -171,8 +172,9 @@ void Waiters::attempt(uint64_t id) {
   waiting->wait.attempt(id);
 }
 
-// Ends the reservation of items, such as messages, that attempt() made for a client's request.
-// Called when the request has completed, whatever its outcome.
+// While a client's request is in flight, this node counts the items that it asks for as reserved,
+// so as not to wake other clients for the same items. This ends the reservation when the request
+// has completed, whatever its outcome.
 void Waiters::release(Waiting& waiting) {
   Group& group = groups_[waiting.wait.group];
   --group.attempts;
@@ -182,8 +184,8 @@ void Waiters::release(Waiting& waiting) {
     waiting.choice->is_asked = false;
   }
   if (group.is_remote) {
-    // This node has no replica of the group, so poll the leader for available items. Other clients
-    // may now take the items that were reserved.
+    // Other clients may now take the items that this request has left. This node has no replica of
+    // the group, so it must ask the leader how many there are.
     ask_soon(group);
   }
 }
@@ -298,7 +300,8 @@ void Waiters::forget_if_unused(GroupId group, const std::string& subject) {
   }
 }
 
-// The group has committed an entry, so it has a leader, and clients need no longer avoid it.
+// Called when the group has applied an entry, which may unblock clients. It also shows that the
+// group works, so clients need no longer prefer other groups because of an earlier failure.
 void Waiters::on_applied(GroupId id) {
   if (const auto group = groups_.find(id); group != groups_.end()) {
     group->second.passes = 0;
@@ -385,8 +388,8 @@ void Waiters::serve(GroupId group, const std::string& subject, uint64_t ready, I
       break;
     }
     Waiting& waiting = *waits_.at(id);
-    // A client that backs off after an error must wait for the whole pause. A client that backs off
-    // after two empty responses (`has_missed`) may retry as soon as there is a new log entry.
+    // A client pauses after an error, or after finding no items twice (`has_missed`). Only in the
+    // second case may a new log entry end the pause early.
     const bool has_missed = waiting.has_failed && waiting.is_second;
     if ((waiting.has_failed && !has_missed) || waiting.index > index || !may_attempt(waiting)) {
       continue;
@@ -399,7 +402,7 @@ void Waiters::serve(GroupId group, const std::string& subject, uint64_t ready, I
       chosen.push_back(id);
       reserved += waiting.wait.demand;
     } else if (!waiting.has_failed) {
-      // The client has found no items twice. Mark it as failed, so that it retries after a pause.
+      // The immediate retry found no items either. Set has_failed to retry after a pause.
       waiting.has_failed = has_paused = true;
       ++failed_;
     }

@@ -63,7 +63,8 @@ class Waiters final : public Polled, private AppliedListener {
   Waiters& operator=(const Waiters&) = delete;
 
   [[nodiscard]] bool is_full() const { return waits_.size() >= size_max_; }
-  // Adds a blocked client and makes its first attempt at once. Returns the id for give_up().
+  // Adds a blocked client, and sends its command at once. Each such sending is an "attempt".
+  // Returns the id for give_up().
   // REQUIRES: !is_full().
   uint64_t add(Wait wait);
   // Adds a client that can be served by any of several groups, for example by any partition of a
@@ -71,12 +72,12 @@ class Waiters final : public Polled, private AppliedListener {
   // block: the groups are tried one after another until one of them has a result.
   // REQUIRES: !is_full(), !waits.empty(), and the waits have the same deadline and distinct groups.
   uint64_t add_any(std::vector<Wait> waits);
-  // Ends the attempt `id`, and replaces all waits of its client with `waits`. Call this instead of
-  // end_attempt() if the client must now wait for other subjects or in other groups. The client's
-  // id for give_up() stays the same.
+  // Call this instead of end_attempt() if the client must now wait for other subjects (such as
+  // queues) or in other groups. Ends the attempt `id`, and replaces all waits of its client with
+  // `waits`. The client's id for give_up() stays the same.
   void change(uint64_t id, std::vector<Wait> waits);
-  // Call this when the response to an attempt arrives. Returns what the caller must do with the
-  // response. `index` is the log index of the state that produced the response.
+  // Call this when the response to a command that Wait::attempt has sent arrives. Returns what the
+  // caller must do with it. `index` is the log index of the state that produced the response.
   [[nodiscard]] Next end_attempt(uint64_t id, Outcome outcome, Index index);
   // Removes a client that has disconnected. Neither attempt() nor expire() is called again.
   void give_up(uint64_t id);
@@ -84,8 +85,8 @@ class Waiters final : public Polled, private AppliedListener {
   // Returns when poll() must next be called, or Instant::never() if nothing is scheduled.
   [[nodiscard]] Instant next_poll() const override;
   void on_wait(UniqueFunction<void()> wake) override { wake_ = std::move(wake); }
-  // Returns the number of clients in a blocking call, including those whose first attempt is still
-  // in flight.
+  // Returns the number of clients in a blocking call, including those whose command was just sent
+  // for the first time.
   [[nodiscard]] size_t waiting() const { return ends_.size() - more_ends_; }
   // Becomes false when this object is destroyed. Responses may arrive after that.
   [[nodiscard]] std::shared_ptr<const bool> alive() const { return alive_; }
@@ -125,13 +126,14 @@ class Waiters final : public Polled, private AppliedListener {
     bool is_remote = false;  // this node has no replica
     bool is_asked = false;   // a query to the leader is in flight
     Instant asked_at = {};
-    // Clients may wait for thousands of subjects, such as queues. Each scan for ready items
-    // therefore checks only some of the subjects.
+    // After new log entries, the subjects (such as queues) are scanned for items that clients wait
+    // for. There may be thousands of subjects, so each scan checks only some of them.
     std::string next_subject = {};  // where the next scan begins
     size_t unseen = 0;              // subjects that were not checked since the last entry
-    // Makes clients of add_any() avoid a group that may have no leader. A failed request sets this
-    // countdown, and each new client decrements it. While it is above zero, the clients try their
-    // other groups first, and retry in this group only if it has no attempt in flight.
+    // After a failed request, the group may have no leader, so clients that can use other groups
+    // (add_any()) avoid it for a while. The failure sets this countdown, and each new client
+    // decrements it. While it is above zero, the clients try their other groups first, and retry in
+    // this group only if it has no attempt in flight.
     uint32_t passes = 0;
     size_t attempts = 0;  // number of attempts in flight
   };
@@ -171,8 +173,8 @@ class Waiters final : public Polled, private AppliedListener {
   // ones, so that waiting() counts each client once.
   size_t more_ends_ = 0;
   std::shared_ptr<bool> alive_ = std::make_shared<bool>(true);
-  // The most recently assigned wait id, or zero. next_id() registers this object as an
-  // AppliedListener when it assigns the first id.
+  // The most recently assigned wait id. It is zero until the first wait, at which this object
+  // starts to listen for applied log entries (see next_id()).
   uint64_t last_id_ = 0;
   Instant now_ = {};  // the time of the last poll
 };

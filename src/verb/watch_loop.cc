@@ -12,7 +12,8 @@ constexpr Duration kWatchCheckInterval = Duration::seconds(1);
 // How often to retry a client with a full output buffer, if its connection cannot signal when there
 // is space again.
 constexpr Duration kShortagePause = Duration::millis(20);
-// One poll() sends about this many bytes, or a single larger change. That takes a few milliseconds.
+// Limits one poll() to a few milliseconds: it sends about this many bytes to watchers, or a single
+// change if that is larger.
 constexpr size_t kPollBytes = limits::kHttpStreamBytesMax / 2;
 // Checking a watch for changes is charged as this many bytes against kPollBytes. This bounds the
 // duration of poll() even if thousands of watches have nothing to send.

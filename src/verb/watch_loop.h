@@ -119,8 +119,8 @@ class WatchLoop final : public Polled, private AppliedListener {
   // Makes the next poll() check one of the watch's groups for changes. `place` is the index of that
   // group within the watch.
   void resume(Watch& watch, size_t place);
-  // Checks that the client still has the access rights that the watch needs. If not, ends the watch
-  // and returns false. A watch must call this before it sends changes that came from another node.
+  // Checks the client's access rights again. If they are gone, ends the watch and returns false.
+  // Call this before sending changes fetched from another node, as rights may change meanwhile.
   [[nodiscard]] bool may_send(Watch& watch);
   // Counts bytes that a watch has sent against the limit of this poll.
   void charge(size_t bytes);
@@ -163,8 +163,8 @@ class WatchLoop final : public Polled, private AppliedListener {
   std::deque<Place> ready_;
   std::multimap<Instant, Place> planned_;
   std::map<GroupId, LocalRead> replicas_;  // cached during one poll
-  // The most recently assigned watch id. It is zero before the first watch, when this object has
-  // not yet registered itself as an AppliedListener.
+  // The most recently assigned watch id. It is zero until the first watch, at which this object
+  // starts to listen for applied log entries.
   uint64_t last_id_ = 0;
   size_t bytes_left_ = 0;  // the number of bytes that the current poll may still send
   Instant now_ = {};       // the time of the last poll

@@ -3,9 +3,9 @@
 // pool. All state of a pool is in one group.
 //
 // A worker has a lease, which its heartbeats renew. Heartbeats are not logged; only the leader has
-// them, in memory (leases.h). So when leases are due, the leader's command lists the workers from
-// which it has received heartbeats. Every replica renews those, and removes all other workers whose
-// leases have expired.
+// them, in memory (leases.h). So when leases are due, the leader proposes an expiry command that
+// lists the workers from which it has received heartbeats. Every replica renews those, and removes
+// all other workers whose leases have expired.
 #pragma once
 
 #include <algorithm>
@@ -84,7 +84,7 @@ class RenewedLeases {
 //
 // Applying the command removes every unlisted worker whose lease ends by `command.through`. This
 // function examines a limited number of timers. If it reaches that limit, it lowers `through` to
-// the last deadline that it has examined.
+// the last deadline that it has examined, so that no live worker is removed unexamined.
 //
 // `lease_of(item)` returns the lease duration, or nothing if the item is not a worker's deadline.
 template <class Command, class RunDue, class LeaseOf>

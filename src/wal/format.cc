@@ -37,7 +37,8 @@ void write_records(const Item& item, Fields& out, std::string& directory) {
   for (const ItemRecord& record : item.records) {
     out.id(record.term);
     out.u8(record.kind);
-    // Unsigned, so that the difference of two extreme stamps wraps instead of overflowing.
+    // Store the timestamp as the difference from the previous one. The subtraction is unsigned, so
+    // that extreme values wrap instead of overflowing.
     out.varint(zigzag(static_cast<int64_t>(static_cast<uint64_t>(record.at.micros()) -
                                            static_cast<uint64_t>(at))));
     at = record.at.micros();
@@ -392,10 +393,11 @@ bool BatchScan::payload_good(const ItemRecord& record) const {
 }
 
 bool one_bit_off(std::string_view bytes, uint32_t crc) {
-  // A CRC is linear: flipping one data bit changes the CRC by a pattern that depends only on the
-  // bit's distance from the end of the data. The loop computes that pattern for each distance, by
-  // advancing the CRC register one bit at a time, and compares the pattern with the XOR of the
-  // stored and the computed CRC.
+  // Look for a single flipped bit that would explain the checksum mismatch. A CRC is linear:
+  // flipping one data bit changes the CRC by a pattern that depends only on the bit's distance from
+  // the end of the data. The loop computes that pattern for each distance, by advancing the CRC
+  // register one bit at a time, and compares the pattern with the XOR of the stored and the
+  // computed CRC.
   constexpr uint32_t kPolynomialReversed = 0x82f63b78;
   const uint32_t change = crc32c(bytes) ^ crc;
   uint32_t pattern = 1;

@@ -57,7 +57,7 @@ struct BatchHeader {
   // through this batch. 0 means unknown.
   uint32_t depth = 0;
 
-  // Returns the number of the first batch in the oldest needed segment, or 0 if it is unknown.
+  // Returns the number of the first batch that recovery must read, or 0 if it is unknown.
   [[nodiscard]] uint64_t needed_from() const { return depth == 0 ? 0 : number - depth + 1; }
   [[nodiscard]] uint64_t total_bytes() const {
     return 2 * (kHeaderBytes + uint64_t{directory_bytes}) + payload_bytes;
@@ -101,8 +101,8 @@ struct Item {
   bool suspect = false;  // this group's log may lack entries at its end
   GroupId group;
   uint16_t life = 0;  // the group's incarnation: a removed group may be created again
-  // Points to the group's previous item, so that recovery can detect a lost item: 1 if it is in the
-  // same batch, 2 if in the batch before, and so on. 0 if there is no previous item.
+  // The distance to the batch with the group's previous item: 1 for the same batch, 2 for the batch
+  // before, and so on; 0 if there is none. Recovery uses it to detect a lost item.
   uint64_t back = 0;
   State state;  // used by kAppend, kState and kBounds
   Index last;   // the index of the group's last entry; used by kState and kBounds
@@ -171,7 +171,7 @@ class BatchScan {
   BatchScan(const SegmentBytes& segment, const FoundBatch& batch);
 
   // Reads the next item. Returns false at the end of the directory, or earlier if an item is
-  // damaged in both copies; see lost_items().
+  // damaged in both stored copies of the directory; see lost_items().
   bool next(Item& item);
   // Returns the offset in the directory of the item that next() has just read.
   [[nodiscard]] uint32_t item_at() const { return item_at_; }

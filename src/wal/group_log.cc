@@ -95,9 +95,10 @@ void GroupLog::put(Index first, Index last, Run run) {
 }
 
 void GroupLog::replace_runs(Index last, Run run) {
-  // A run is a range of entries. The new run may cover only part of an old run, whose size
-  // (`bytes`) must still be counted exactly once. If a remainder of the old run precedes the new
-  // run, that remainder keeps the whole size. If not, the remainder after the new run gets it.
+  // A run is a range of entries that are stored together, and only its total size is known. The new
+  // run may cover only part of an old run, whose size (`bytes`) must still be counted exactly once.
+  // If a remainder of the old run precedes the new run, that remainder keeps the whole size. If
+  // not, the remainder after the new run gets it.
   const size_t over = run_of(last);
   const Run cut = runs_[over];
   for (size_t i = over; runs_[i].first >= run.first; --i) {

@@ -27,8 +27,9 @@ bool may_come_back(const Recovered& recovered, const Options& options,
          });
 }
 
-// Loads the entries that the caller of open() wants returned (see Options::kinds_kept) into
-// `group.marked`. `marked` lists their indexes. Skips damaged entries, and fails on an I/O error.
+// open() returns entries of some kinds, such as membership changes, with their payloads
+// (Options::kinds_kept). Loads these entries into `group.marked`. `marked` lists their indexes.
+// Skips damaged entries, and fails on an I/O error.
 Status read_marked(Wal& log, const std::vector<Index>& marked, RecoveredGroup& group) {
   for (const Index index : marked) {
     if (index <= group.compacted || index > group.last) {
@@ -82,8 +83,8 @@ void pad(std::vector<std::string_view>& pieces, const Segment& segment, uint64_t
   }
 }
 
-// The size of the first read of an item, whose length is not yet known. Most items are shorter. A
-// longer one needs a second read.
+// An item is an element of a batch's table of contents. This is the size of the first read of an
+// item, whose length is not yet known. Most items are shorter. A longer one needs a second read.
 constexpr size_t kItemGuessBytes = 512;
 // Log::read() blocks the event loop, so it returns what it has after this time. A fast disk reads
 // about a megabyte in this time.
@@ -266,6 +267,7 @@ PinnedGroup& Log::group_of(GroupId id) {
   return *group;
 }
 
+// Each change to a group's log or state is described by an item in a batch's table of contents.
 // Initializes item_ with the current state of `group`. The caller completes it and then calls
 // add_item(), which adds it to the open batch.
 Item& Log::start_item(PinnedGroup& group, ItemKind kind) {
@@ -286,8 +288,9 @@ Item& Log::start_item(PinnedGroup& group, ItemKind kind) {
 
 uint32_t Log::add_item(PinnedGroup& group) {
   Batch& batch = open_->batch;
-  // `back` links the item to the group's previous item by their distance in batches. start_item()
-  // cannot set it, because the item's batch is not yet known there.
+  // The items (change records) of a group form a chain: `back` encodes how many batches ago the
+  // previous one was written. start_item() cannot set it, because the item's batch is not yet known
+  // there.
   item_.back = group.last_batch == 0 ? 0 : batch.number() - group.last_batch + 1;
   if (group.last_batch != batch.number()) {
     open_->touched.push_back(&group);
@@ -345,10 +348,10 @@ void Log::fetch_ahead(GroupId id) const {
   }
 }
 
-// Repairs holes (entries lost on disk) from the start of `records`, and returns the number of
-// records consumed. Does nothing unless the first record lies in a hole. Stops at the first record
-// whose index and term are not in the log. Unlike an ordinary append, a repair does not truncate
-// the later entries.
+// Entries that were lost on disk (holes) are fetched from a peer and appended again. Fills holes
+// from the start of `records`, and returns the number of records consumed. Does nothing unless the
+// first record lies in a hole. Stops at the first record whose index and term are not in the log.
+// Unlike an ordinary append, a repair does not truncate the later entries.
 size_t Log::append_into_holes(PinnedGroup& group, std::span<const Record> records) {
   const GroupLog& log = group.log;
   const auto known = [&](const Record& record) {
@@ -379,8 +382,8 @@ void Log::append_state(PinnedGroup& group) {
   add_item(group);
 }
 
-// Appends the records to the log as one or more items, so that each batch stays within its size
-// limit. A single record is never split.
+// Appends the records to the log in one or more pieces (items), so that each batch stays within its
+// size limit. A single record is never split.
 void Log::append_records(PinnedGroup& group, ItemKind kind, std::span<const Record> records) {
   while (!records.empty()) {
     uint64_t bytes = 0;
@@ -459,8 +462,8 @@ void Log::trust(GroupId id) {
   }
 }
 
-// Writes a group's hard state, compaction point and holes into the open batch again, so that older
-// segments are no longer needed for them.
+// Writes a group's hard state, compaction point and ranges of lost entries (holes) into the open
+// batch again, so that older segments are no longer needed for them.
 void Log::restate(PinnedGroup& group) {
   make_room(kItemFixedBytesMax);
   start_item(group, ItemKind::kBounds);
@@ -626,8 +629,8 @@ Result<std::vector<std::string_view>> Log::launch() {
   return pieces;
 }
 
-// Returns the value for BatchHeader::depth: the number of batches from the start of the oldest
-// segment that is still needed through `batch`.
+// Returns the value for BatchHeader::depth, which tells recovery how many batches it must read: the
+// number of batches from the start of the oldest segment that is still needed through `batch`.
 uint32_t Log::depth(const OpenBatch& batch) {
   size_t i = 0;
   while (segments_.at(i).number < batch.oldest) {
@@ -1008,8 +1011,8 @@ void Log::maintain() {
     if (!maintain_oldest(segment, budget)) {
       return;
     }
-    // Everything needed from this segment is now in the open batch or an earlier one, so the open
-    // batch may declare the segment unneeded.
+    // Everything needed from this segment is now in the open batch or an earlier one, so the header
+    // of the open batch can tell recovery to begin after this segment.
     open_->oldest = oldest_ = segment.number + 1;
   }
 }

@@ -45,14 +45,15 @@ class Batch {
   // Empties the batch and gives it a new number. Its buffers are reused unless they are oversized.
   void reset(uint64_t log, uint64_t number);
 
-  // Adds a payload and returns its offset from the start of the batch's payloads. The payloads of
-  // one item must be added consecutively.
+  // Adds a payload and returns its offset from the start of the batch's payloads. An item can
+  // describe several log entries, whose payloads must be added consecutively.
   uint32_t add_payload(const Buffer& payload);
   // Adds an item to the batch's directory (its table of contents), and returns its offset there.
   uint32_t add_item(const Item& item);
 
   // Completes `header` and returns the byte ranges to write, in order: header, directory, payloads,
-  // directory again, header again. They are valid until reset().
+  // directory again, header again. The copies protect against disk damage. The ranges are valid
+  // until reset().
   [[nodiscard]] std::vector<std::string_view> seal(BatchHeader& header);
 
   [[nodiscard]] size_t read_item(uint32_t offset, Item& item) const;
@@ -99,7 +100,7 @@ struct PinnedGroup {
   uint64_t bounds_batch = 0;  // 0 if no compaction point has been written
   bool suspect = false;
   bool by_entries = false;  // the pinned segment holds an entry of the group, not just its state
-  // An entry could not be copied out of an old segment because of a read error.
+  // True if a read error kept an entry from being copied forward, so its segment cannot be freed.
   bool stuck = false;
   uint32_t pin = 0;  // the number of the oldest segment that the group needs; 0: none
   PinnedGroup* before = nullptr;
@@ -226,8 +227,8 @@ class Log final : public Wal {
   uint32_t written_oldest_ = 1;  // `oldest` of the last written batch
   uint32_t durable_oldest_ = 1;  // `oldest` of the last durable batch
   uint32_t flying_known_ = 1;    // durable_oldest_ at the time when the batch in flight was sealed
-  // The segments before this number can be freed once the last written batch is synced. That
-  // batch's header records that an earlier batch, which declared them unneeded, is durable.
+  // flying_known_ of the last written batch. Once that batch is synced, both batches described
+  // above are on disk for the segments before this number, so they can be freed.
   uint32_t written_known_ = 1;
   std::deque<Waiting> waiting_;
   std::vector<FlushDone> deferred_;

@@ -118,9 +118,9 @@ void Replay::apply(const SegmentBytes& segment, const FoundBatch& batch, const B
 void Replay::lose_batches(uint64_t first) {
   for (auto& [id, group] : groups_) {
     group.uncertain = true;
-    // Batch `first` may be partly readable. If the group has an item in the readable part, assume
-    // that it had another in the lost part. The back pointer of its next item (Item::back) could
-    // not reveal that loss, because it points to a batch and not to a particular item.
+    // A lost item is normally detected because the group's next item points back to its batch
+    // (Item::back). That fails if the group also has a readable item in the same batch. Batch
+    // `first` may be partly readable, so assume a loss for each group with an item there.
     group.missed = group.missed || group.last_batch >= first;
   }
 }
@@ -171,9 +171,10 @@ void Replay::bound_guesses(GroupLog& log) {
   }
 }
 
-// Truncates the log before a lost, committed entry whose term is only a guess. If the guess were
-// wrong, Raft would refuse for ever to replace that committed entry with the leader's. After the
-// truncation, the replica is suspect (may not vote) until a leader has brought it up to date.
+// Damage can destroy an entry's term too, which recovery then guesses (bound_guesses()). Truncates
+// the log before a lost, committed entry whose term is only a guess. If the guess were wrong, Raft
+// would refuse for ever to replace that committed entry with the leader's. After the truncation,
+// the replica is suspect (may not vote) until a leader has brought it up to date.
 void Replay::cut_guesses(RebuiltGroup& group) {
   for (const Run& run : group.log.runs()) {
     const Term guess = group.log.term_at(run.first);
@@ -183,8 +184,9 @@ void Replay::cut_guesses(RebuiltGroup& group) {
       break;
     }
   }
-  // Terms never decrease along a log. So if an entry after a hole has a lower term, the hole's term
-  // was guessed too high, perhaps by an earlier recovery. Truncate the log before such a hole.
+  // Terms never decrease along a log. So if a hole (a range of lost entries) is followed by a lower
+  // term, this or an earlier recovery has guessed the hole's term too high. Truncate the log before
+  // such a hole.
   const std::vector<TermRun> runs = group.log.terms();
   for (const Hole& hole : group.log.holes()) {
     const Term guess = group.log.term_at(hole.first);
@@ -260,7 +262,7 @@ void Replay::apply_append(RebuiltGroup& group, const Item& item, Source source) 
   }
   if (item.first > log.last().next()) {
     // There is a gap before this item. The missing entries were in segments that have been freed:
-    // they are compacted, or were copied forward and appear in a later item.
+    // they are compacted, or were copied to a newer segment so that the old one could be freed.
     log.set_last(item.first.previous(), item.before_term);
   }
   std::erase_if(group.marked, [&](Index index) { return index >= item.first; });
@@ -268,8 +270,9 @@ void Replay::apply_append(RebuiltGroup& group, const Item& item, Source source) 
              Run{item.first, source.batch, source.item, cost_of(item, source.item_bytes)});
 }
 
-// Records the term of each entry of the item, turns entries with a bad payload into holes, and
-// lists the entries whose kind is in kinds_kept_. The caller has already recorded their location.
+// Records the term of each entry of the item, marks entries with a bad payload as lost, and lists
+// the entries that the node needs at startup (kinds_kept_: membership changes). The caller has
+// already recorded their location.
 void Replay::apply_records(RebuiltGroup& group, const Item& item, const BatchScan& scan) {
   for (size_t i = 0; i < item.records.size(); ++i) {
     const ItemRecord& record = item.records[i];
@@ -475,7 +478,7 @@ Status Recovery::check_unborn() {
 // Detects that the newest segment was deleted, zeroed or truncated within its first header. The
 // only evidence is the marker file "newest-N", which names a segment that has had a synced batch.
 void Recovery::check_newest() {
-  // An outdated marker file may name a segment that has since been freed. That is not damage.
+  // The file "newest-N" may be outdated and name a segment that was freed. That is not damage.
   if (out_.newest == 0 || has_newest_ || (out_.log != 0 && out_.newest < out_.oldest)) {
     return;
   }

@@ -35,11 +35,11 @@ struct RebuiltGroup {
   uint64_t bounds_batch = 0;  // the batch with its newest compaction point
   std::vector<Index> marked;  // entries whose kind is in Options::kinds_kept
   bool suspect = false;       // an item records that the group may have lost its last entries
-  // True if whole WAL batches were lost after this group's last readable record. Recovery cannot
-  // tell whether those batches held more records of this group.
+  // All groups share the WAL. True if whole WAL batches were lost after this group's last readable
+  // record. Recovery cannot tell whether those batches held more records of this group.
   bool uncertain = false;
-  // True if a WAL record of this group is known to be lost, and no later record makes up for the
-  // loss by giving the group's state and last entry.
+  // True if a WAL record of this group is known to be lost. The loss no longer counts once a later
+  // record gives the group's state and last entry.
   bool missed = false;
   [[nodiscard]] bool tail_suspect() const { return suspect || uncertain || missed; }
 };

@@ -15,8 +15,9 @@ constexpr std::string_view kSegmentPrefix = "segment-";
 constexpr std::string_view kSparePrefix = "spare-";
 constexpr std::string_view kNewestPrefix = "newest-";
 constexpr std::string_view kFillingSuffix = ".new";
-// A spare segment file is preallocated by writing zeros in pieces of this size. A piece takes less
-// time than two small flushes, so a flush that has to wait for it is not delayed much.
+// Writing to a sparse file is slow, so the files for future segments ("spares") are filled with
+// zeros in advance, in pieces of this size. A piece takes less time than two small flushes, so a
+// flush that has to wait for it is not delayed much.
 constexpr size_t kPieceBytes = env::File::kZeroBytesMax;
 // Preallocation syncs the file each time it has written this many bytes. Otherwise the zeros would
 // collect in the device's write cache, and the log's next sync would have to wait for all of them.
@@ -73,7 +74,8 @@ void Segments::adopt_spares(const std::vector<std::string>& names) {
       spares_.push_back(number);
       next_spare_ = std::max(next_spare_, number + 1);
     } else if (name.starts_with(kSparePrefix)) {
-      // The file is half-written or surplus. If the removal fails, only space is wasted.
+      // This spare file was only partly preallocated, or there are enough spares already. If the
+      // removal fails, only space is wasted.
       (void)disk_.remove(path(name));
     }
   }
@@ -136,8 +138,8 @@ size_t Segments::spares_wanted() const {
 }
 
 void Segments::free_before(uint32_t number) {
-  // Close the most recently preallocated file, because it may be removed below. The Disk frees the
-  // space of a removed file in small steps, but it can only do so if the file is closed.
+  // Close the most recently preallocated file, because it may be removed below. To avoid a stall,
+  // the Disk frees a removed file's space in small steps, which works only if the file is closed.
   filled_last_.reset();
   if (segments_.size() > 1 && segments_.front().number < number) {
     needed_ = std::max(segments_.size() + 2, needed_) - 1;
@@ -147,13 +149,14 @@ void Segments::free_before(uint32_t number) {
     segments_.pop_front();
     ASSERT(segment.pinned == nullptr, "a segment is freed while a group needs it");
     const std::string source = path(segment_name(segment.number));
-    // Reuse the file as a spare only if its allocated part has about the normal segment size.
+    // Reusing the file for a future segment (as a "spare") saves preallocating one. Do so only if
+    // its allocated part has about the normal segment size.
     const uint64_t size = std::max<uint64_t>(segment.ahead, segment.end);
     const bool usual_size = size <= options_.segment_bytes &&
                             size >= options_.segment_bytes - options_.segment_bytes / 4;
     segment.file.reset();
     // A failure to remove or rename the file only wastes space. Recovery ignores the file, because
-    // a durable batch has declared all segments before `number` unneeded.
+    // the log has durably recorded that all segments before `number` are unneeded.
     if (spares_.size() >= spares_wanted() || !usual_size) {
       (void)disk_.remove(source);
     } else if (disk_.rename(source, path(spare_name(next_spare_))).ok()) {
@@ -243,7 +246,7 @@ void Segments::finish_spare() {
 }
 
 void Segments::give_up_spare() {
-  // Preallocation is tried again when the next segment starts.
+  // Delete the partly preallocated file. A new one is begun when the next segment starts.
   filled_last_ = std::move(filling_);
   (void)disk_.remove(path(spare_name(filling_number_)) + std::string(kFillingSuffix));
 }

@@ -75,7 +75,7 @@ class Segments {
   void adopt(Segment segment) { segments_.push_back(std::move(segment)); }
   void adopt_spares(const std::vector<std::string>& names);
   void adopt_newest(uint32_t number) { recorded_newest_ = number; }
-  // Starts a new segment, from a spare file if there is one, and syncs the directory.
+  // Starts a new segment, in a preallocated (spare) file if there is one, and syncs the directory.
   [[nodiscard]] Status begin(uint32_t number, uint64_t first_batch);
   // Extends the newest segment file to at least `bytes`, durably. Blocks if the file must grow.
   [[nodiscard]] Status extend_newest(uint64_t bytes);
@@ -102,7 +102,7 @@ class Segments {
  private:
   [[nodiscard]] std::string path(const std::string& name) const;
   [[nodiscard]] Result<std::unique_ptr<env::File>> take_spare(const std::string& target);
-  // The maximum number of spare files to keep.
+  // The maximum number of unused files to keep ready for future segments.
   [[nodiscard]] size_t spares_wanted() const;
   void write_ahead();
   void wait_and_write_ahead();

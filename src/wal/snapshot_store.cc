@@ -75,7 +75,8 @@ class Store final : public SnapshotStore {
   [[nodiscard]] std::string path(const std::string& name) const { return directory_ + "/" + name; }
   env::Disk& disk() { return disk_; }
   // Renames a complete, synced file from its temporary name (with `suffix`) to its final name, in
-  // the background. If `wanted` has expired by then, the caller is gone and the file is removed.
+  // the background. `wanted` tracks the caller's lifetime: if the caller is destroyed before the
+  // rename completes, the file is removed.
   void publish(const SnapshotInfo& info, std::string_view suffix, std::weak_ptr<bool> wanted,
                Done done);
 
@@ -177,8 +178,9 @@ Status Store::load() {
       const auto file = disk_.open(path(name), env::OpenMode::kRead);
       return file.ok() ? read_snapshot_head(**file) : Result<SnapshotInfo>(file.status());
     });
-    // Neither an environment error nor an unknown format version means that the file is damaged. So
-    // fail, instead of ignoring the snapshot and starting its group with an empty state.
+    // An error such as a missing permission or an unknown format version does not mean that the
+    // file is damaged. So fail, instead of ignoring the snapshot and starting its group with an
+    // empty state.
     if (is_of_process(info.status()) || info.status().code() == Code::kPreconditionFailed) {
       return info.status();
     }
@@ -271,8 +273,8 @@ Status Store::publish_now(const SnapshotInfo& info, std::string_view suffix) {
 }
 
 // The caller may be destroyed during the rename, because its group is removed or a snapshot arrives
-// from the leader. settled() then deletes the renamed file, unless another snapshot uses the same
-// file name, as the leader's snapshot may.
+// from the leader. settled() then deletes the renamed file, unless a snapshot with the same index
+// and term, and thus the same file name, is stored or being published.
 void Store::publish(const SnapshotInfo& info, std::string_view suffix, std::weak_ptr<bool> wanted,
                     Done done) {
   if (MUTANT(snapshot_counts_before_rename_sync)) {
@@ -701,7 +703,7 @@ Status GrowingSnapshot::resume(const GoodPart& good) {
   unsynced_ = good.bytes;
   const uint64_t end = SnapshotLayout{info_.header.size()}.block_at(block_);
   RETURN_IF_ERROR(file_->truncate(end));
-  // write_aside() only writes whole, aligned disk blocks. So the bytes of the last, partial block
+  // Background writes must be whole, aligned disk blocks. So the bytes of the last, partial block
   // are read back, to be written again together with those that follow.
   at_ = end - end % kFileBlockBytes;
   pending_.assign(end - at_, '\0');
@@ -750,8 +752,8 @@ void GrowingSnapshot::finish(Done done) {
   }
   info_.bytes = bytes_;
   info_.crc = crc_;
-  // write_aside() can only write whole disk blocks. So the final, partial block is written
-  // directly, and write_aside() is only used to sync the file.
+  // Background writes (write_aside()) must be whole disk blocks. So the final, partial block is
+  // written directly, and write_aside() is only used to sync the file.
   pending_.append(encode_snapshot_foot(info_, crc_));
   if (failed_.ok()) {
     failed_ = file_->write_now(at_, pending_);

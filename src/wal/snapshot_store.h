@@ -107,7 +107,8 @@ struct SnapshotLayout {
   }
 };
 
-// Returns the seed for the checksums of this snapshot's blocks and footer.
+// Returns the seed for the checksums of this snapshot's blocks and footer. It depends on the group,
+// index and term, so a block of another snapshot fails the check.
 [[nodiscard]] uint32_t seed_of(const SnapshotInfo& info);
 [[nodiscard]] std::string encode_snapshot_head(const SnapshotInfo& info);
 void encode_block(std::string_view body, uint64_t block, uint32_t seed, std::string& out);

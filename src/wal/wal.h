@@ -90,9 +90,10 @@ struct Options {
   // An entry that is at least this many segments old is copied into the newest segment, so that the
   // old segment can be freed.
   size_t rewrite_after_segments = 8;
-  // Called after a read error. Must return true if no other node has the group's entries. No peer
-  // could replace such entries, so the log does not mark them as lost, and a later read may still
-  // succeed. During recovery, `found` describes the group; afterwards it is null.
+  // Must return true if no other node has the group's entries. After a read error, the log normally
+  // marks entries as lost, so that they are fetched from a peer. If there is no peer, it leaves
+  // them unmarked, because a later read may still succeed. During recovery, `found` describes the
+  // group; afterwards it is null.
   std::function<bool(GroupId, const RecoveredGroup* found)> is_alone;
   // Called during recovery, before each segment is read. May be empty.
   std::function<void(size_t done, size_t segments)> on_progress;
@@ -131,7 +132,8 @@ class Wal {
 
   // Adds the hard state (unless null) and the records to the open batch. The records must have
   // consecutive indexes, starting at most at the group's last index + 1. If the log already has the
-  // first index, that entry and all later ones are replaced, unless the records repair a hole.
+  // first index, that entry and all later ones are replaced, unless the records only restore
+  // unreadable entries (a hole).
   virtual void append(GroupId group, const State* state, std::span<const Record> records) = 0;
   // Prefetches the memory that append() will use.
   virtual void fetch_ahead(GroupId group) const = 0;
@@ -158,7 +160,7 @@ class Wal {
   // that only this node has.
   [[nodiscard]] virtual Result<std::vector<Record>> read(GroupId group, Index first, Index last,
                                                          size_t bytes_max) = 0;
-  // Deletes surplus spare segments, because the disk is full.
+  // Deletes surplus preallocated segment files. Called when the disk is full.
   virtual void give_back_spares() = 0;
   // Returns how many bytes of the log cannot be freed because of this group. Returns UINT64_MAX if
   // a read error prevents one of its entries from being copied out of an old segment; the group

@@ -21,7 +21,7 @@ std::unique_ptr<LockSession> session_at(Database& database) {
   return example::must(LockSession::open(database, {.lease = Duration::seconds(10)}), "session");
 }
 
-// Twelve threads at three nodes increment a number by read-modify-write.
+// Twelve threads on three nodes increment a shared number. The lock prevents lost updates.
 void one_writer_at_a_time(const example::Cluster& cluster) {
   const std::string name = example::fresh("stock");
   std::atomic<uint64_t> number = 0;  // read and written in two steps, as a file would be

@@ -46,7 +46,8 @@ struct CacheUsage {
   uint64_t evictions = 0;
   uint64_t invalidations = 0;
   uint64_t messages = 0;
-  // The number of entries in each state of the MESI cache coherence protocol.
+  // The number of entries in each MESI state. Modified: not yet saved to the backing store.
+  // Exclusive: saved, and cached only here. Shared: possibly cached by other nodes too.
   uint64_t modified = 0;
   uint64_t exclusive = 0;
   uint64_t shared = 0;

@@ -87,9 +87,9 @@ struct ScanOptions {
   bool keys_only = false;
 };
 
-// Selects index entries by the indexed value, written as JSON: 40, "\"ann\"", true. For an exact
-// match, set only `equals`. For a range, `from` or `above` sets the lower bound, and `to` or
-// `below` the upper bound. If none of these is set, all entries match.
+// Selects the entries of a secondary index by their value, written as JSON: 40, "\"ann\"", true.
+// For an exact match, set only `equals`. For a range, `from` or `above` sets the lower bound, and
+// `to` or `below` the upper bound. If none of these is set, all entries match.
 struct FindOptions {
   std::optional<std::string_view> equals = {};
   std::optional<std::string_view> from = {};

@@ -105,8 +105,9 @@ Status Archiver::check_files() {
   }
   written_.cluster = plan->header().cluster;
   if (archive_.archived.has_value() && plan->header().timeline != written_.timeline) {
-    // Do not report the same gap twice. An earlier archiver process has already reported it, but
-    // was interrupted before it finished the base backup that follows the gap.
+    // The archive has a gap after its newest base backup. An earlier archiver process has already
+    // reported that gap, but was stopped before it finished a new base backup. Do not report it
+    // again.
     return Status::success();
   }
   base_ms_ = plan->header().position.at_ms;
@@ -264,7 +265,7 @@ Status Archiver::report() {
                      .target = "/cluster/backup/archives/" + percent_encode(written_.name),
                      .body = boost::json::serialize(body)});
   // These two errors mean that a retry of this request raced with the original. They can be
-  // ignored, because the position is reported again in the next round.
+  // ignored, because the archiver reports its progress to the cluster periodically.
   const Code code = answer.status().code();
   if (code == Code::kPreconditionFailed || code == Code::kAlreadyExists) {
     return Status::success();

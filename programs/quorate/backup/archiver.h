@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Archiver: keeps an archive up to date. It copies the committed log of every group, takes a new
-// base backup now and then, and removes what is no longer needed.
+// Archiver: maintains an archive, which is a continuous backup. It copies the committed log of
+// every group, takes a new full ("base") backup now and then, and removes what is no longer needed.
 //
 // In each round, the archiver asks the cluster for its position: the current log index of every
 // group. The archiver copies the logs up to there, and writes a block with the position and the

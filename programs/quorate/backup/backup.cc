@@ -61,7 +61,7 @@ Exit create(Session& asked) {
   const bool is_survivor = asked.arguments().has("--survivor");
   client::Options options = asked.client_options();
   if (is_survivor && options.nodes.size() != 1) {
-    return asked.usage_error("--survivor copies one node; specify it with --node HOST:PORT");
+    return asked.usage_error("--survivor backs up a single node; name it with --node HOST:PORT");
   }
   if (path == "-" && asked.io().out_is_terminal) {
     return asked.usage_error("standard output is a terminal; redirect it, or name a file");
@@ -178,8 +178,9 @@ Status verify_archive(Session& session, const std::string& path, Progress& progr
         is_last ? std::nullopt : std::optional(std::next(at)->second.as_of_ms());
     const Status status =
         plan.extend(*archive, at->first, until_ms, Plan::Depth::kVerify, progress);
-    // kPreconditionFailed does not mean that entries were lost, only that the archiver has not yet
-    // copied the log up to the time of the next base backup.
+    // The log should reach the next base backup without a gap. kPreconditionFailed does not mean
+    // that entries were lost, only that the archiver has not yet copied the log up to the time of
+    // the next base backup.
     const bool is_joined = status.ok() || status.code() == Code::kPreconditionFailed;
     problem = is_joined || !problem.ok() ? problem : status;
     if (is_last || !status.ok()) {

@@ -113,8 +113,9 @@ class BlockReader {
   // seek() cannot be used.
   [[nodiscard]] static Result<BlockReader> open(const std::string& path);
 
-  // Returns the next block, or nullopt at the end of the file. The body of a kMark block is always
-  // read, whatever `depth` is.
+  // Returns the next block, or nullopt at the end of the file. `depth` says whether the body is
+  // skipped, only verified, or decompressed. The body of a kMark block (a log position that the
+  // archive has reached) is always read.
   [[nodiscard]] Result<std::optional<Block>> next(Depth depth);
   [[nodiscard]] Status seek(uint64_t offset);
   [[nodiscard]] uint64_t offset() const { return offset_; }

@@ -74,7 +74,8 @@ class RebuiltPeer final : public Peer {
   const Stamp now_;
 };
 
-// Returns a hash tag whose keys are in the same slot as `key`.
+// Returns a hash tag whose keys are in the same slot as `key`. A temporary key needs this tag so
+// that it can be renamed to `key`.
 const std::string& tag_in_slot_of(std::string_view key) {
   static const Strings kTags = [] {
     Strings tags(kSlots);
@@ -125,10 +126,9 @@ constexpr int64_t kFieldExpiryMillisMax = (int64_t{1} << 46) - 1;  // the limit 
 constexpr int64_t kTemporaryTtlMillis = 24 * 3'600'000;
 constexpr int64_t kRemainderTtlMillis = 3'600'000;
 
-// RemainderExpirer ensures that the temporary keys of an AtomicWriter expire even if the restore is
-// killed. If a temporary key is evicted while it is being built, the next command recreates the key
-// without a TTL. So this class appends to each request a PEXPIRE NX for every temporary key that
-// the request writes.
+// AtomicWriter builds each collection under a temporary key, which must expire if the restore is
+// killed. If that key is evicted meanwhile, the next command recreates it without a TTL. So
+// RemainderExpirer appends to each request a PEXPIRE NX for every temporary key that it writes.
 class RemainderExpirer final : public Peer {
  public:
   explicit RemainderExpirer(Peer& target) : target_(target) {}
@@ -162,7 +162,8 @@ class RemainderExpirer final : public Peer {
 // incomplete.
 class AtomicWriter final : public KeySink {
  public:
-  // All expiry times are moved by `shift_millis`.
+  // `shift_millis` is added to all expiry times. With --shift-ends it is the age of the backup, so
+  // that each key gets the TTL that it had left then.
   AtomicWriter(Peer& target, bool keeps_existing, int64_t shift_millis, Progress& progress)
       : target_(target),
         expirer_(target),
@@ -231,8 +232,8 @@ class AtomicWriter final : public KeySink {
     return Status::success();
   }
 
-  // Deletes the temporary keys after an error, to free their memory. The error may have been that
-  // the cluster reached its memory limit.
+  // After an error, deletes the half-built collections, which still have temporary names. This
+  // frees their memory at once; the error may have been that the cluster reached its memory limit.
   void discard() {
     std::vector<Strings> commands;
     for (const Staged& staged : staged_) {
@@ -282,8 +283,9 @@ class AtomicWriter final : public KeySink {
         ready.push_back(&staged);
       }
     }
-    // Set the final expiry times, and check the replies before any RENAME. If the cluster refuses
-    // PEXPIREAT, for example after a clock jump, the key must not be published with the wrong TTL.
+    // Set the final expiry times, and check the replies before the keys get their real names. If
+    // the cluster refuses PEXPIREAT, for example after a clock jump, the key must not appear with
+    // the wrong TTL.
     std::vector<const Staged*> expiring;
     for (const Staged* staged : ready) {
       if (staged->expires_millis != 0) {
@@ -439,7 +441,7 @@ Status Copier::select_keyspaces(const meta::State& catalogue) {
   }
   for (const GroupId group : keyspaces_.front().partitions) {
     if (!plan_.is_exact(group.value())) {
-      return Status(Code::kPreconditionFailed, "--at has no revision for group " +
+      return Status(Code::kPreconditionFailed, "--at must give a revision for group " +
                                                    std::to_string(group.value()) +
                                                    ", which holds keys of that keyspace");
     }
@@ -447,10 +449,10 @@ Status Copier::select_keyspaces(const meta::State& catalogue) {
   return Status::success();
 }
 
-// Creates the keyspace in the cluster. If the keyspace already exists, it keeps its settings, with
-// two exceptions. The default keyspace gets the settings from the backup. A keyspace without a
-// quota later gets the quota from the backup, because an interrupted restore may have created the
-// keyspace without setting its quota.
+// Creates the keyspace in the cluster. Its quota is only set by finish(), after the keys are
+// copied. An existing keyspace keeps its settings, with two exceptions. The default keyspace gets
+// those from the backup. A keyspace without a quota gets the backup's quota, because an interrupted
+// restore may have created it.
 Status Copier::create_keyspace(kv::Keyspace& keyspace) {
   boost::json::object settings = {{"compress_above", keyspace.settings.compress_above}};
   if (keyspace.object == 0) {
@@ -645,8 +647,9 @@ Status Copier::copy_queue(const queue::State& queues, const std::string& name) {
     const queue::Copied page = query_of(queues, copy, then_);
     queue::Restore all = restore_of(page, partitions < settings.partitions ? partitions : 0);
     all.queue = name;
-    // Send the messages first, and then the deduplication ids in batches. `all.through`, the newest
-    // message id in the backup, advances the queue's id counter and must not precede the messages.
+    // Send the messages first, and then the deduplication ids in batches. `all.through` raises the
+    // queue's id counter to the newest id in the backup. It must not arrive before the messages,
+    // because a message keeps its old id only if that is above the counter.
     const std::vector<queue::Restore::Id> ids = std::exchange(all.ids, {});
     Status status = ask(session_, all).status();
     for (size_t at = 0; status.ok() && at < ids.size(); at += limits::kBatchItemsMax) {
@@ -671,8 +674,9 @@ Status Copier::copy_queue(const queue::State& queues, const std::string& name) {
 // are left out.
 //
 // `partitions` is zero unless the queue is restored with fewer partitions; then it is their new
-// number. In that case a producer's retry may reach any partition. So each deduplication id is
-// added once per partition, with a message number that selects that partition.
+// number. A producer's retry is routed by its message key, which is not stored with the
+// deduplication id, so the id's new partition is unknown. Each id is therefore added once per
+// partition, with a message number that selects that partition.
 queue::Restore Copier::restore_of(const queue::Copied& page, uint64_t partitions) const {
   const auto span = [](Stamp from, Stamp to) {
     return Duration::millis(std::clamp<int64_t>(to.millis() - from.millis(), 0,

@@ -28,8 +28,8 @@ uint64_t revision_of(const Rebuilt& rebuilt) {
   return rebuilt.service<kv::State>(state::ServiceId::kKv).revision().value();
 }
 
-// A log entry may contain several commands. UntilRevision stops applying them as soon as the group
-// has reached the given revision.
+// A restore to a given revision may have to stop inside a log entry, which can contain several
+// commands. UntilRevision stops applying them as soon as the group has reached that revision.
 class UntilRevision final : public state::Pace {
  public:
   UntilRevision(const Rebuilt& rebuilt, uint64_t revision)
@@ -280,8 +280,9 @@ Status Plan::add_log_file(const std::string& path, std::optional<uint64_t> until
   return Status::success();
 }
 
-// Makes the restore stop at the per-group revisions in `point`. Groups that are not listed there
-// are restored up to the time at which all listed groups have reached their revisions.
+// Each Raft group numbers its changes with its own revision counter. Makes the restore stop at the
+// per-group revisions in `point`. Groups that are not listed there are restored up to the time at
+// which all listed groups have reached their revisions.
 Status Plan::stop_at_revisions(const RestorePoint& point, const std::string& keyspace,
                                Progress& progress) {
   uint64_t limit_ms = header_.position.at_ms;

@@ -20,7 +20,7 @@
 
 namespace quorate::cli {
 
-// The state of one group, rebuilt in this process.
+// The state of one Raft group, rebuilt from a backup in this process, without a cluster.
 class Rebuilt final : private state::AnswerSink {
  public:
   // Creates an empty group.
@@ -53,12 +53,13 @@ class Plan {
   // bare revision such as "120", it is taken as a revision of `keyspace`.
   [[nodiscard]] static Result<Plan> make(const std::string& path, const RestorePoint& point,
                                          const std::string& keyspace, Progress& progress);
-  // Reads a backup file. The plan ends at the time when that backup was taken.
+  // Plans the restore of a single backup file, to the time when that backup was taken.
   [[nodiscard]] static Result<Plan> of_base(const std::string& path, Depth depth,
                                             Progress& progress);
-  // Extends the plan with the log files after base backup number `base`, up to the time `until_ms`,
-  // or by default to the end of the archive. Returns an error if the logs end too early. The plan
-  // remains usable after that error, and as_of_ms() gives the earlier time that it restores.
+  // An archive consists of base backups and the log files that follow them. Extends the plan with
+  // the log files after base backup number `base`, up to the time `until_ms`, or by default to the
+  // end of the archive. Returns an error if the logs end too early. The plan remains usable after
+  // that error, and as_of_ms() gives the earlier time that it restores.
   [[nodiscard]] Status extend(const Archive& archive, uint64_t base,
                               std::optional<uint64_t> until_ms, Depth depth, Progress& progress);
 

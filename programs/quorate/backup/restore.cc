@@ -163,8 +163,8 @@ uint64_t cancel_jobs(Rebuilt& group) {
 // subscribers and blocked clients. These clients must never see the revision decrease. The jump
 // also tells them that they have missed changes.
 Status raise_revision(Session& session, uint32_t number, Rebuilt& group) {
-  // Skip many revisions, so that the live group cannot catch up during the restore. Every PUBLISH
-  // raises its revision.
+  // Skip many revisions, so that the live group cannot catch up during the restore. Even while it
+  // stays empty, every PUBLISH raises its revision.
   constexpr uint64_t kRevisionsSkipped = 100'000'000;
   const Result<client::Answer> answer =
       session.call({.target = "/cluster/restore/revision?group=" + std::to_string(number)});
@@ -203,9 +203,9 @@ void remove_principals(Rebuilt& group) {
 // the local copy.
 void count_keys(Rebuilt& group, Progress& progress, Restored& restored) {
   const auto& keys = group.service<kv::State>(state::ServiceId::kKv);
-  // `now` must be a whole millisecond: due_command() picks work by the microseconds, and then puts
-  // expiry before cleanup. If cleanup came first, it could end the loop while expired keys remain,
-  // because the loop stops as soon as a repeated command changes nothing.
+  // due_command() rotates between kinds of background work, based on the microseconds of `now`. At
+  // a whole millisecond it prefers expiry to cleanup. This loop needs that: it stops when a
+  // repeated command changes nothing, so a cleanup command could end it while expired keys remain.
   const Stamp now =
       Stamp::from_millis(std::max(group.stamp.millis() + 1, static_cast<int64_t>(now_millis())));
   for (std::string previous; keys.next_due() <= now;) {
@@ -261,9 +261,10 @@ Status check_groups_empty(Session& session, uint32_t groups, Progress& progress)
   return Status::success();
 }
 
-// Prepares a key-by-key restore. Makes the target cluster issue larger fencing tokens than the
-// original cluster did. Also restores the user accounts, but only if the whole backup is restored
-// and the target is not the original cluster.
+// Prepares a restore that writes the keys one by one instead of replacing each group's state. Makes
+// the target cluster issue larger fencing tokens than the original cluster did. Also restores the
+// user accounts, but only if the whole backup is restored and the target is not the original
+// cluster.
 Status prepare_copy(Session& session, const Plan& plan, const CopyOptions& options,
                     Progress& progress) {
   Installer installer(session, progress);

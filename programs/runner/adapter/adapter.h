@@ -103,8 +103,9 @@ std::unique_ptr<Reader> reader_of(Reader::Options options) {
 // the same time (Test::is_serial), because the tool itself uses all CPUs.
 [[nodiscard]] Test make_suite(const Adapter& adapter, std::string name, const SuiteRequest& request,
                               std::vector<std::string> words);
-// Returns a plan that runs all tests with the single command `suite`. If the request asked for
-// several parts, the plan has a warning that the tests were not split because of `why`.
+// Returns a plan that runs all tests with the single command `suite`. If the request asked to split
+// the tests over several commands (`parts`), the plan has a warning that the tests were not split
+// because of `why`.
 [[nodiscard]] Found undivided(Test suite, const SuiteRequest& request, const std::string& why);
 
 // Runs a command and returns its stdout, or nullopt if it fails.

@@ -19,8 +19,8 @@
 namespace quorate::runner {
 namespace {
 
-// These cargo flags do not change which targets are tested, so the tests can still be split by
-// target. The flags in kCargoSettings take a value; those in kCargoSwitches do not.
+// Tests run in parallel as one `cargo test` per target, unless the user's flags select targets or
+// tests. These flags select neither. Those in kCargoSettings take a value.
 constexpr std::string_view kCargoSwitches[] = {
     "--workspace", "--all",     "--all-features", "--no-default-features", "--release", "-r",
     "--locked",    "--offline", "--frozen",       "--no-fail-fast"};

@@ -20,8 +20,8 @@ constexpr std::string_view kGoSettings[] = {
     "tags", "mod",  "vet",   "gcflags", "covermode", "ldflags", "buildvcs"};
 // These flags change which files belong to a package, so they are passed to `go list` too.
 constexpr std::string_view kGoBuildFlags[] = {"race", "msan", "asan", "tags", "mod"};
-// With any of these flags, all packages must run in one `go test` command. The flags take no value.
-// They are listed so that the parser does not consume the next argument as their value.
+// Further flags that take no value. They are listed so that the parser does not consume the next
+// argument. With any of them, the run is not split by package.
 constexpr std::string_view kGoOtherSwitches[] = {"a",          "c",          "n",        "x",
                                                  "work",       "json",       "benchmem", "buildvcs",
                                                  "modcacherw", "linkshared", "artifacts"};
@@ -71,7 +71,7 @@ Result<Found> plan_go(const SuiteRequest& request) {
   for (const std::string& word : request.words) {
     if ((word.starts_with("-json=") || word.starts_with("--json=")) && !word.ends_with("=true")) {
       return Status(Code::kInvalidArgument,
-                    "quorate test go reads the output of -json, and does not take " + word);
+                    "quorate test go needs go's JSON output, so it does not take " + word);
     }
   }
   GoLine line = read_go_line(request.words);

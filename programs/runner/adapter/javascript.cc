@@ -233,9 +233,9 @@ class JestReader final : public Reader {
         take_file(file.get_object());
       }
     }
-    // Some errors belong to no file, such as a missed coverage threshold. If a test has failed,
-    // they would go unnoticed, so report them as a separate failure. If no test has failed, the
-    // whole command is reported as failed, and its output already shows them.
+    // Some errors belong to no file, such as a missed coverage threshold. If no test has failed,
+    // the command itself is reported as failed, and its output shows them. If a test has failed,
+    // they would go unnoticed, so report them as a separate failure.
     if (has_failure_ && errors_.contains("")) {
       Report outside = explained(options_.folder, errors_[""]);
       outside.outcome = Outcome::kFailed;

@@ -68,7 +68,7 @@ class JunitReader final : public Reader {
     Element document;
     add_known(written, document);
     if (document.count("testsuites") + document.count("testsuite") == 0) {
-      return Status(Code::kInvalidArgument, "its root must be <testsuites> or <testsuite>");
+      return Status(Code::kInvalidArgument, "the XML root must be <testsuites> or <testsuite>");
     }
     (void)take_suite(document);
     return {};

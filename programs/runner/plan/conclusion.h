@@ -27,8 +27,8 @@ enum class Conclusion : uint8_t {
 
 // A pytest failure that belongs to no particular test is reported under this name.
 inline constexpr std::string_view kPytestSession = "pytest session";
-// If the runner loses a pytest process, it cannot know whether the session teardown would have
-// passed. It therefore runs the tests of that process again, at most this many times.
+// If the runner loses a pytest process, it cannot know whether the teardown of its session fixtures
+// would have passed. It therefore runs the tests of that process again, at most this many times.
 inline constexpr int kRepetitionsMax = 10;
 [[nodiscard]] std::string repetition_in_words(size_t tests);
 // Returns the failure to record when kRepetitionsMax is exhausted.

@@ -52,8 +52,8 @@ class Scanner {
   std::vector<uint32_t> states_;
   std::vector<uint32_t> next_;
   std::vector<uint32_t> stack_;
-  // For each instruction, the last round_ in which follow() visited it. This prevents adding a
-  // state twice for one input byte, without having to clear a set each time.
+  // For each NFA state, the last round_ (one per input byte) in which follow() visited it. This
+  // prevents adding a state twice for one input byte, without having to clear a set each time.
   std::vector<uint64_t> seen_;
   uint64_t round_ = 1;
   bool at_begin_ = true;

@@ -43,8 +43,8 @@ struct Process {
   // may need them, such as a server that a fixture's setup has started.
   bool keeps_descendants = false;
   // For kSuite, `folder` is the working directory as the process sees it, and `own_folder` the same
-  // directory as this program sees it. They differ on a worker that runs uploaded files in a mount
-  // namespace.
+  // directory as this program sees it. They differ if a worker runs the process in a mount
+  // namespace, where the uploaded files have another path.
   std::string folder;
   std::string own_folder;
 };

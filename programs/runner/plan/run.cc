@@ -435,7 +435,8 @@ void Run::report_in_suite(ProcessState& state, const std::string& name, const Ev
   state.has_failure = state.has_failure || is_failure(event.report.outcome);
   const Instant started = std::max(state.began, event.at - event.report.duration);
   state.results.emplace_back(name, Attempt{event.report, state.process.slot, started});
-  // If the suite has no retries left, its results are final and can be shown immediately.
+  // A failed suite is retried as a whole, so its results are normally held until it exits. If it
+  // has no retries left, they are final and can be shown immediately.
   if (tests_[state.process.tests.front()].retries == options_.retries) {
     close_in_suite(state);
     stop_after_failures();
@@ -473,9 +474,9 @@ void Run::end_suite(ProcessState& state, const Event& event) {
     return;
   }
   close_in_suite(state);
-  // Finish the records that failed in an earlier attempt and got no result in the last retry. A
-  // single test stays failed. A package, file or suite is reported only when it fails, so it counts
-  // as passed if the last retry had no failures.
+  // A name that failed in an earlier attempt may have got no result in the last retry. If it is a
+  // single test, it stays failed. Packages, files and suites get a result only when they fail, so
+  // they count as passed if the last retry had no failures.
   for (const auto& [name, record_id] : std::exchange(entry.failed_before, {})) {
     const bool is_group = name == state.process.file || name.find("::") == std::string::npos;
     const bool has_passed = is_group && !state.has_failure && !is_interrupted_;
@@ -503,9 +504,9 @@ void Run::close_test(const ProcessState& state, TestId id, Report report, Instan
 
 void Run::close_in_file(const ProcessState& state, RecordId record_id, Report report, Instant now) {
   const bool failed = is_failure(report.outcome);
-  // The test may have a final result already: it is being repeated, or several pytest processes
-  // have hit the same error in one file. The new result then counts only if the earlier result was
-  // not a failure and the new one is.
+  // This pytest result may be for a name that already has a final result, for example if several
+  // processes have failed to import the same file. The new result then counts only if it is a
+  // failure and the earlier one was not.
   const Record& record = ledger_.records()[record_id];
   const bool was_done = record.is_done;
   ran_in_[record.name] = state.process.tests.front();

@@ -58,7 +58,8 @@ class Run final : public Progress {
   void add_test(Test test);
   // Adds a pytest file. Files may also be added after the run has started.
   void add_file(FilePart part);
-  // Reruns pytest tests that already have results. A result changes only if the rerun fails.
+  // Reruns pytest tests whose process was lost before its session ended, so that their results are
+  // unconfirmed. A result changes only if the rerun fails.
   void repeat_tests(const std::vector<std::string>& names);
   // Set this while pytest is still looking for test files. It keeps is_over() from reporting the
   // end of the run just because there is nothing to do yet.

@@ -41,7 +41,8 @@ class Schedule {
   // If there is a dependency cycle, returns a test that can never start because of the cycle.
   // REQUIRES: all tests of the plan have been added.
   [[nodiscard]] std::optional<TestId> find_cycle() const;
-  // Returns true if the machine, when idle, has enough resources for a test's RESOURCE_GROUPS.
+  // Returns true if the machine, when idle, has enough resources (such as GPUs) for a test's CTest
+  // property RESOURCE_GROUPS.
   [[nodiscard]] bool can_hold(const std::vector<ResourceGroup>& groups) const {
     return !resources_.known() || resources_.can_hold(groups);
   }
@@ -124,9 +125,9 @@ class Schedule {
 // renumbered, and ordering dependencies on unselected tests are dropped.
 [[nodiscard]] std::vector<Test> select(std::vector<Test> tests, std::vector<bool> wanted);
 
-// Partitions the tests into groups that must stay together. Returns, for each test, the ID of the
-// first test in its group. A test is grouped with all tests in two of its dependency lists:
-// Test::needs, and the member that `joins` points to (for example &Test::after).
+// Partitions the tests into groups that must stay together, for example in one shard. Returns, for
+// each test, the ID of the first test in its group. A test is grouped with all tests in two of its
+// dependency lists: Test::needs, and the member that `joins` points to (for example &Test::after).
 [[nodiscard]] std::vector<TestId> firsts_of_groups(const std::vector<Test>& tests,
                                                    std::vector<TestId> Test::*joins);
 

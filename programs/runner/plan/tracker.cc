@@ -219,8 +219,8 @@ void Tracker::close_records(const Task& task, const TaskUpdate& update, const Ba
       ledger_.close(test, std::move(attempt), at + 1 < record.attempts.size());
     }
   }
-  // If the worker had to shorten the list of results, the failed tests may be missing from it. In
-  // that case, record a failure for the task itself, so that the run cannot pass.
+  // The cluster limits the size of a task's result, so the worker may have dropped the failed tests
+  // from its list. In that case, record a failure for the task itself, so that the run cannot pass.
   if (update.report && is_failure(update.report->outcome) &&
       std::none_of(tests.begin(), tests.end(),
                    [this](RecordId test) { return ledger_.records()[test].has_failed(); })) {

@@ -25,8 +25,9 @@ namespace quorate::runner {
 // The 1-based position of a task in its run.
 using TaskPosition = uint32_t;
 
-// Returns the ID of the batch that an attempt belongs to. An attempt ID has the form
-// RUN-TASK-TOKEN, and the batch ID is RUN-TOKEN: "3-17-4711" belongs to the batch "3-4711".
+// Workers get short tasks in batches that share a lease token. Returns the ID of the batch that an
+// attempt belongs to. An attempt ID has the form RUN-TASK-TOKEN, and the batch ID is RUN-TOKEN:
+// "3-17-4711" belongs to the batch "3-4711".
 [[nodiscard]] std::string batch_of(const std::string& attempt);
 
 // The latest state of a task.
@@ -55,10 +56,12 @@ class Tracker final : public Progress {
   // in which they are submitted. If `tests` is empty, the worker discovers the tests of `file`.
   TaskPosition add_task(const std::vector<std::string>& tests, Duration expected,
                         std::string file = {});
-  // Registers a task that repeats tests which already have results. The task adds a result to the
-  // report only if it fails.
+  // Registers a task that repeats pytest tests which already have results, because their process
+  // ended without confirming that fixture teardown succeeded. The task adds a result to the report
+  // only if it fails.
   TaskPosition add_repetition();
-  // Adds a test that no worker has to run, because its result is known already.
+  // Adds a test that no worker has to run, because its result is known already, for example because
+  // planning has rejected it.
   void add_result(const std::string& name, Report report);
   // Records that pytest has collected `done` of `files` test files. Until it has collected all of
   // them, the total number of tests is unknown.
@@ -67,8 +70,9 @@ class Tracker final : public Progress {
     files_done_ = done;
   }
 
-  // Call this after the run was stopped early. It adds a "not run" record for each file whose tests
-  // are still unknown. `unlisted` are the files for which no task was submitted.
+  // Call this after the run was stopped early. pytest finds tests file by file during the run, so
+  // this adds a "not run" record for each file whose tests are still unknown. `unlisted` are the
+  // files for which no task was submitted.
   void record_rest(const std::vector<std::string>& unlisted);
 
   void record_progress(const std::vector<TaskUpdate>& updates, Instant now);

@@ -127,7 +127,7 @@ void judge(const Rules& rules, const Ending& ending, Report& report) {
 Report report_of_crash(Report said, const Ending& ending, Duration duration) {
   if (ending.timed_out) {
     said.outcome = Outcome::kTimedOut;
-    // Without a timeout, keep a failure already in `said`: it says why the process did not start.
+    // If `said` already has a failure, keep it: it explains why the process did not start.
   } else if (!is_failure(said.outcome)) {
     said.outcome = Outcome::kCrashed;
   }

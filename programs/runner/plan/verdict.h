@@ -30,8 +30,7 @@ struct Ending {
 void judge(const Rules& rules, const Ending& ending, Report& report);
 
 // Returns the failure report for a test whose process exited before the test had a result. `said`
-// is the report that came with the process's exit. If it already has a message, such as why the
-// process could not start, that message is kept.
+// is what is known so far. A message in it, such as why the process could not start, is kept.
 [[nodiscard]] Report report_of_crash(Report said, const Ending& ending, Duration duration);
 
 // The prefix of the error message for a program that cannot be executed. Clients check for this

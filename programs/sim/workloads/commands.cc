@@ -270,9 +270,9 @@ void Commands::after_event(NodeId id) {
              });
 }
 
-// Periodically checks the internal invariants of each leader's state machine. A leader executes
-// scripts speculatively and then rolls them back. This check detects a rollback that restores the
-// records but not the data derived from them, such as the expiry index.
+// Periodically checks the internal invariants of each leader's state machine. A leader runs a
+// script to record its writes for the log, and then rolls it back. This check detects a rollback
+// that restores the records but not the data derived from them, such as the expiry index.
 void Commands::audit() {
   for (uint32_t number = 1; number <= cluster_.plan().groups; ++number) {
     if (const NodeId leader = cluster_.leader_of(GroupId(number)); !leader.none()) {

@@ -11,7 +11,7 @@
 //
 // The checks:
 //   - The history of each key is linearizable, so no retry counts twice.
-//   - No read sees a command that is half done, or that only runs speculatively.
+//   - No read sees a command that is half done, or a script that has run but is not yet logged.
 //   - A script that is repeated with ONCE has the same reply, and no script exceeds its rights.
 //   - The commands of a pipeline take effect once and in their order, in all groups.
 //   - A command without ONCE gets no error when a leader is lost.

@@ -47,8 +47,8 @@ void Documents::start() {
 
 void Documents::rest(Client& client) {
   const uint64_t step = ++client.step;
-  // The watcher (client 0) sometimes sleeps long enough for the history to be compacted past its
-  // revision.
+  // The watcher (client 0) sometimes sleeps until the group has dropped the changes that it has not
+  // read yet. This tests restarting a watch.
   const bool sleeps = client.number == 0 && !stopped_ && prng_.bernoulli(1, 30);
   const Duration max = sleeps ? Duration::seconds(4) : cluster_.plan().think * 2;
   world_.after(Duration::nanos(prng_.between(0, max.nanos())), [this, &client, step] {
@@ -276,7 +276,7 @@ void Documents::end_comparison(const Comparison& comparison) {
 }
 
 // Checks that no two documents have the same value in the field "badge", which has a unique index.
-// An index serves lookups only once it is fully built, so no duplicates may exist by then.
+// Duplicates may exist before the index is fully built, but not once it has served a lookup.
 void Documents::check_unique(const Comparison& comparison) {
   if (comparison.index != kBadge || comparison.found_at != comparison.scanned_at) {
     return;

@@ -85,8 +85,8 @@ class Documents final : public Workload {
   Revision begun_;                     // the revision at which the watch last restarted
   Revision watched_;
   bool watch_is_lost_ = false;  // the watch fell behind the compacted history and must restart
-  // While this is set, clients only try to create the unique index on badges. If they wrote first,
-  // creating the index would usually fail, because two documents would already share a badge.
+  // While this is set, clients only try to create the unique index on the field "badge". If they
+  // wrote first, that would usually fail, because two documents would already share a badge.
   bool needs_badges_ = false;
   bool compared_ = false;  // an index has been compared with a scan since stop()
 };

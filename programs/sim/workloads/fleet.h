@@ -123,8 +123,8 @@ class Fleet final : public Workload {
   void finish(Worker& worker, const Attempt& attempt);
   void report(Worker& worker);
   void on_fate(const Named& attempt, service::task::Fate fate, Index at);
-  // Marks the worker's attempts as uncertain, because the cluster may have given their tasks to
-  // other workers.
+  // Exempts the worker's attempts from the checks that assume it still owns their tasks, because
+  // the cluster may have given those tasks to other workers.
   void doubt(const Worker& worker);
 
   [[nodiscard]] Task& task_of(const Named& attempt);

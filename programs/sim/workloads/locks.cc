@@ -300,9 +300,9 @@ void Locks::write(Client& client) {
   }
 }
 
-// Releases a lock A, and requests a lock B as soon as the release is acknowledged. This provokes a
-// race: another client is granted A just as this client begins to wait for B. The release must come
-// first, because the checks assume that a waiting owner releases nothing.
+// Provokes a race in which another client is granted lock A just as this client begins to wait for
+// lock B. The client releases A, and requests B as soon as the release is acknowledged. It cannot
+// request B first, because the workload's checks assume that a waiting owner releases nothing.
 void Locks::part_with_one(Client& client) {
   LockFrontend* const via = frontend(client);
   if (via == nullptr) {
@@ -482,9 +482,9 @@ void Locks::granted(Client& client, Token token) {
   step(client);
 }
 
-// Returns true if the token has never been granted before. A repeated token is reported as an
-// error, unless the client has re-acquired a lock that it still holds. Re-acquiring must succeed
-// without queueing; only a request for more permits of a semaphore may have waited.
+// Checks that fencing tokens are unique, and returns true if this token is new. A token may repeat
+// only if the client has re-acquired a lock that it still holds. Such a request must not have been
+// queued, unless it asked for more permits of a semaphore.
 bool Locks::is_given_first(const Client& client, Token token) {
   const GroupId group = group_of(client.asked.who.domain.value());
   const Given::Kind kind = given_.note(group, client.asked, token, world_.now());
@@ -616,8 +616,8 @@ namespace {
 namespace lock = service::lock;
 
 constexpr Duration kWaitCheckInterval = Duration::millis(10);
-// The time within which a deadlock across lock domains must be resolved. It applies only to plans
-// without faults and without added latency between zones.
+// The time within which a deadlock across lock domains must be resolved. It is checked only in
+// simulations without faults and without added latency between zones.
 constexpr Duration kDeadlockMax = Duration::millis(100);
 
 void add(const lock::State& state, uint32_t domain, std::string_view name, Waits& waits) {

@@ -228,7 +228,7 @@ class Locks final : public Workload {
   // its sequence number (Client::step).
   std::map<std::pair<std::string, uint64_t>, Instant> stuck_since_;
   std::set<std::string> ever_stuck_;  // the owners that were ever seen in a deadlock
-  // Per node, the sum of its applied indexes at the last check.
+  // Per node, the sum of its applied indexes. The deadlock check runs only if this has changed.
   std::map<NodeId, uint64_t> applied_;
   uint64_t queued_ = 0;  // waits begun in all groups, at the last check
 };

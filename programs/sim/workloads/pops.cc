@@ -5,9 +5,10 @@ namespace quorate::sim {
 namespace {
 
 constexpr size_t kPopWorkers = 6;
-// The checker counts an acknowledgement only if it comes within this time after the pop. Until
-// then, a node requeues the job only if the worker's connection breaks. Later, the node may already
-// have requeued the job, so a second delivery is not a violation.
+// A worker acknowledges a popped job by sending its next pop. The checker counts an acknowledgement
+// only if it comes within this time after the pop. Until then, a node requeues the job only if the
+// worker's connection breaks. Later, the node may already have requeued the job, so a second
+// delivery is not a violation.
 constexpr Duration kHeldForCertain = Duration::millis(900);
 // The maximum time for which a simulated worker stops reading from its socket. It is longer than
 // the one second for which a node tracks the delivery of a popped job.

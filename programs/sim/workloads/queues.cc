@@ -165,8 +165,8 @@ void Queues::check_delivery(Message& message, const queue::MessageView& view, In
   if (message.done != Index() && message.done < at) {
     complain(name + " was delivered after it was acknowledged");
   }
-  // A message must keep its id. The exception is the strict queue, where a dead message gets a new
-  // id when it is redriven.
+  // A message must keep its id. The exception is the queue named "strict", which dead-letters
+  // messages: redriving such a message gives it a new id.
   if (message.queue != kStrict && !message.id.none() && message.id != view.id) {
     complain(name + " was enqueued twice");
   }

@@ -253,8 +253,7 @@ void Store::put(Client& client, kv::Api& api) {
 
 void Store::put_many(Client& client, kv::Api& api) {
   const std::string first = "k" + std::to_string(prng_.below(kStoreKeys));
-  // The second key must differ from the first, so append "0": "k3" becomes "k30". Except for "k10",
-  // these longer keys are outside the range of keys that put() writes.
+  // Append "0" to get a second, different key: "k3" becomes "k30".
   const std::string last = first + "0";
   const std::string text = make(any_value());
   kv::PutMany command{.keyspace = keyspace_of(client.group)};
@@ -385,7 +384,8 @@ Stamp Store::clock_of(NodeId node) {
   return is_right ? cluster_.clock(node).wall() : Stamp();
 }
 
-// Reads a key in the background: no client waits for the result.
+// Reads a key without occupying a simulated client, and records the result for the checker. This
+// lets a read be timed to coincide with the key's expiry.
 void Store::background_read(GroupId group, const std::string& key) {
   const NodeId node = cluster_.any_entry_node(prng_);
   StoreFrontend* const frontend = cluster_.frontend<StoreFrontend>(node);

@@ -34,8 +34,8 @@
 
 namespace quorate::sim {
 
-// The fields of a JSON value that a client wrote. Each value also has a unique id, so its text
-// identifies the write.
+// The fields of a JSON value that a client wrote. The JSON text also contains a unique id, so the
+// checks can tell which write a read has returned.
 struct StoreValue {
   std::optional<uint64_t> number;  // the field "n", which has a plain index
   std::optional<uint64_t> owner;   // the field "u", which has a unique index
@@ -110,8 +110,8 @@ class StoreJudge {
   [[nodiscard]] Group& of(GroupId group) { return groups_[group]; }
   // Runs all checks. Returns the first violation, or "".
   [[nodiscard]] std::string judge() const;
-  // Returns true if some changes had already been dropped from a replica's history before learn()
-  // could copy them. Such a group is not checked, because the record of its changes is incomplete.
+  // Replicas keep only their recent changes. Returns true if some were dropped before learn() could
+  // copy them. Such a group is not checked, because the record of its changes is incomplete.
   [[nodiscard]] bool has_gap() const;
 
  private:

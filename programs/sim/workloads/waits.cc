@@ -32,7 +32,7 @@ void Waits::join(const Waits& other) {
   waits_.insert(other.waits_.begin(), other.waits_.end());
 }
 
-// An upgrade is queued ahead of all other waiters, but behind earlier upgrades.
+// A request to upgrade a held lock is queued ahead of other waiters, but behind earlier upgrades.
 void Waits::ask(const lock::Acquire& asked, bool is_upgrade) {
   const Who who(asked.who.owner, asked.who.domain.value());
   for (const lock::Acquire::Item& item : asked.items) {

@@ -27,7 +27,7 @@ class Waits {
 
   // Adds a lock with its holders and waiters. A lock that was added before is left unchanged.
   void add(const LockKey& key, const service::lock::LockDetails& shown);
-  // Adds the waits of other domains.
+  // Adds the locks and waits of `other`, so that deadlocks across lock domains can be found.
   void join(const Waits& other);
   // Adds a hypothetical wait, to find out whether it would cause a deadlock. REQUIRES: add() has
   // been called for each requested lock that is currently in use.

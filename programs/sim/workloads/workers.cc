@@ -120,9 +120,9 @@ void Fleet::request_tasks(Worker& worker) {
     if (taken.ok()) {
       worker.last = taken->last;
       // In push mode, the cluster assigns tasks by itself and the worker fetches them with Next,
-      // using `last` as a cursor. If a response has no cursor, for example because the wait timed
-      // out, the worker leaves push mode. It then sends a Take request, which lists the attempts
-      // that it holds, so that the cluster can detect lost ones.
+      // using `last` as a cursor. A response may have no cursor, for example after a timeout. The
+      // worker then goes back to asking with Take. That request lists the attempts that the worker
+      // holds, so that the cluster can detect assignments that never arrived.
       worker.is_pushed = !taken->last.none();
       on_taken(worker, *taken, origin.index);
     } else if (taken.status().code() == Code::kNotFound) {
@@ -283,8 +283,8 @@ void Fleet::stop_process(Worker& worker, const Attempt& attempt) {
   });
 }
 
-// Notifies the cluster that a cancelled attempt has stopped. This request is never retried: the
-// worker's next Take request no longer lists the attempt, which has the same effect.
+// Notifies the cluster that a cancelled attempt has stopped. No retry is needed: each request for
+// tasks (Take) lists the worker's attempts, and a missing attempt counts as stopped too.
 void Fleet::confirm_stop(const Worker& worker, const Attempt& attempt) {
   NodeId node;
   if (TaskFrontend* const via = any_frontend<TaskFrontend>(node)) {

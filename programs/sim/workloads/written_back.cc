@@ -45,8 +45,8 @@ void WrittenBack::configure() {
     return;
   }
   world_.after(cluster_.life(id), Duration(), [this, id] {
-    // Region settings are stored in the meta group, which must be bootstrapped first. Repeating the
-    // bootstrap is harmless.
+    // The settings of a cache (region) are stored in the meta group, which must be bootstrapped
+    // first. Repeating the bootstrap is harmless.
     meta::Bootstrap cluster;
     cluster.settings.cluster_id = 1;
     cluster.groups = static_cast<uint32_t>(cluster_.plan().groups);

@@ -309,8 +309,9 @@ void Cluster::invite(GroupId group, const raft::Config& config) {
   }
 }
 
-// Updates the per-group counters that birth() returns. A counter is incremented when the replica is
-// created and again when it is destroyed, so it is odd while the replica exists.
+// Updates the counters by which checks tell a recreated replica from its predecessor (see birth()).
+// A counter is incremented when the replica is created and again when it is destroyed, so it is odd
+// while the replica exists.
 void Cluster::count_births(Machine& machine) {
   for (uint32_t g = 0; g < machine.births.size(); ++g) {
     const bool here = machine.process->node->group(GroupId(g)) != nullptr;

@@ -98,11 +98,11 @@ class Cluster {
   // Ends the process, and starts it again after `delay` unless something else has started it by
   // then.
   void restart_after(NodeId id, End how, Duration delay);
-  // For plans that simulate rolling upgrades: restarts the node with the newer or the older
-  // release, unless it already runs that one.
+  // For simulations of rolling upgrades: restarts the node with the newer or the older release,
+  // unless it already runs that one.
   void run_release(NodeId id, bool is_newer);
-  // For plans that simulate rolling upgrades: moves all nodes to the newer release and prevents
-  // further downgrades.
+  // For simulations of rolling upgrades: moves all nodes to the newer release and prevents further
+  // downgrades.
   void upgrade();
   // Rolling upgrades are simulated with a fictional next release, which has this format level.
   static constexpr uint8_t kNewerLevel = state::kFormatLevel + 1;
@@ -129,8 +129,8 @@ class Cluster {
   // Returns true if the newer release has ever run on this machine. Other nodes may then still
   // assume that it supports the newer commands.
   [[nodiscard]] bool has_run_newer(NodeId id) const { return machine(id).has_run_newer; }
-  // Returns the node's Placement. It is null while the process is not running, and in plans without
-  // placement.
+  // Returns the node's Placement, which moves replicas between nodes. It is null while the process
+  // is not running, and if the scenario (Plan) does not enable placement.
   [[nodiscard]] node::Placement* placement(NodeId id);
   // Returns the node's frontend of type D. It is null while the process is not running, and in
   // plans that do not use the service.

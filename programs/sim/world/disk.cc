@@ -426,7 +426,8 @@ std::string DiskImage::damage(const std::string& part, size_t bytes) {
 }
 
 // Returns true if the simulator may corrupt the bytes in `span`. They must already be durable. A
-// span of more than one byte must also not overlap the most recently synced writes; see garble().
+// span of more than one byte must also not overlap the most recently synced writes, because WAL
+// recovery would mistake such damage for a torn write.
 bool DiskImage::may_damage(const Inode& inode, Span span) const {
   if (span.end > std::min(inode.now.size(), inode.durable.size()) ||
       !std::equal(inode.now.begin() + static_cast<std::ptrdiff_t>(span.first),

@@ -66,8 +66,8 @@ class DiskImage {
   // Simulates a power cut: each unsynced change is kept, torn or lost at random. No process may be
   // using the image.
   void crash();
-  // Simulates the death of the process alone. Completed writes stay in the page cache and are not
-  // lost.
+  // Simulates a process crash while the machine keeps running. Completed writes stay in the page
+  // cache and are not lost.
   void process_exit();
   // Schedules a power cut at the given number of disk operations from now. Zero cancels it.
   void arm_freeze(uint64_t operations) { freeze_after_ = operations; }

@@ -35,7 +35,7 @@ struct ConfigurationHash {
 // B is redundant, because A keeps more options open (rule 2 in linearizable.h).
 class Pasts {
  public:
-  // Returns false if the set already has this configuration, or one that makes it redundant.
+  // Adds a possible linearization. Returns false if the set already has it, or makes it redundant.
   bool insert(const Configuration& c, const Slots& unknown) {
     std::vector<Slots>& used = groups_[{c.state, c.done & ~unknown}];
     const Slots mine = c.done & unknown;
@@ -199,7 +199,8 @@ bool Search::finish(uint32_t op) {
   return true;
 }
 
-// Adds to `out` every configuration that can be reached from `from` by applying pending operations,
+// A configuration is one possible linearization so far: a value, and the operations applied. Adds
+// to `out` every configuration that can be reached from `from` by applying pending operations,
 // ending with the operation in `slot`. The search is breadth-first. Returns false if the number of
 // configurations exceeds limits_.configurations_max.
 bool Search::extend(const Configuration& from, size_t slot, Pasts& out) {
@@ -227,8 +228,8 @@ bool Search::extend(const Configuration& from, size_t slot, Pasts& out) {
         continue;
       }
       const std::optional<int64_t> state = effect(op, step.past.state);
-      // Skip an operation that would not change the value. If its outcome is known, absorb() has
-      // already applied it; if it is unknown, applying it gains nothing.
+      // Skip an operation that would not change the value, such as a read. absorb() has already
+      // applied those with a known outcome, and applying the others gains nothing.
       if (!state || (*state == step.past.state && i != slot) || has_twin_before(i, open)) {
         continue;
       }

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Nemesis: injects the faults of a plan.
+// Nemesis: injects faults into a simulated cluster, according to the fault rules of the run's plan.
 //
 // A fault rule such as "crash every 4s for 1s" fires repeatedly, each time on a random victim. The
 // interval (4s) and the optional time until the fault is repaired (1s) are the means of random

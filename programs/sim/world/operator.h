@@ -41,8 +41,8 @@ class Operator {
   // now, or if the previously chosen machine has not lost its disk yet.
   [[nodiscard]] NodeId choose_loss();
   void lose_directory(NodeId id, Duration length);
-  // After this call, the operator starts no new task, but completes those that have begun. All
-  // drained nodes are put back into service.
+  // After this call, the simulated administrator starts no new cluster change, but completes those
+  // that have begun. All drained nodes are put back into service.
   void stop();
 
  private:

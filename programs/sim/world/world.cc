@@ -186,8 +186,8 @@ void Timer::fire(uint64_t id) {
   if (it == timers_.end()) {
     return;
   }
-  // The clock's drift may have changed since the timer was started, so the timer may not be due
-  // yet.
+  // The simulator varies the speed of a node's clock. If the clock has slowed down since the timer
+  // was started, the timer is not due yet.
   if (clock_.local() < it->second.when) {
     arm(id, it->second.when);
     return;

@@ -36,11 +36,11 @@ class Cluster {
                                            std::string_view) {
     return Status::success();
   }
-  // Chooses new marks for the given tables, which the job has read or written since the last
-  // checkpoint. Returns all marks, to be stored in the next checkpoint.
+  // Chooses new version numbers (marks) for the given tables, which the job has read or written
+  // since the last checkpoint. Returns all marks, to be stored in the next checkpoint.
   [[nodiscard]] virtual std::string save_marks(const std::vector<std::string>&) { return {}; }
-  // Writes the new marks to the cluster. Call it once their checkpoint is complete, and before the
-  // sinks write the rows of that checkpoint.
+  // Writes the table versions that save_marks() chose to the cluster. Call it once their checkpoint
+  // is complete, and before the sinks write the rows of that checkpoint.
   [[nodiscard]] virtual Status publish_marks() { return Status::success(); }
 };
 

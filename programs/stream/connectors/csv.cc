@@ -25,7 +25,7 @@ Result<CsvColumns> csv_columns(const kernel::Table& table, std::string_view head
   }
   std::vector<std::string> names;
   std::vector<std::string> unquoted;
-  // Counting commas may overestimate the number of fields, because quoted names may contain commas.
+  // An upper bound on the number of fields is enough here; quoted names may contain commas.
   const size_t fields = static_cast<size_t>(std::count(header.begin(), header.end(), ',')) + 1;
   unquoted.reserve(fields);
   (void)split_csv(header, fields, unquoted,

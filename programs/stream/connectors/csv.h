@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// CSV in the format of RFC 4180, except that quoted fields cannot contain line ends.
+// CSV in the format of RFC 4180, except that quoted fields in the input cannot contain line ends.
 #pragma once
 
 #include <functional>
@@ -24,12 +24,13 @@ struct CsvColumns {
 
 // Calls `visit` for each field. An empty unquoted field is NULL, and is passed as a view whose
 // data() is null. Quoted fields are unescaped into `unquoted`, which must have enough capacity not
-// to reallocate.
+// to reallocate, because the views point into it.
 [[nodiscard]] Status split_csv(std::string_view line, size_t fields,
                                std::vector<std::string>& unquoted,
                                const std::function<void(size_t, std::string_view)>& visit);
 
-// Returns the end of the row that starts at `begin`: the first newline outside quotes.
+// Returns the end of the row that starts at `begin`: the first newline outside quotes. This is for
+// the CSV that a job writes, whose quoted fields may contain newlines.
 [[nodiscard]] size_t end_of_csv_row(std::string_view text, size_t begin);
 
 }  // namespace quorate::stream

@@ -114,8 +114,9 @@ std::string plain_json(const Table& table, const std::vector<Column>& columns) {
   return read_query(table, values, "edge");
 }
 
-// By default, a row's watermark may be this far ahead of the wall clock (the option `ahead`). A day
-// covers any UTC offset, so a stream with timestamps in local time still works.
+// A row from the far future would advance the watermark and make all other rows late. So a row's
+// watermark is ignored if it is more than this far ahead of the wall clock (the default of the
+// option `ahead`). A day covers any UTC offset, so timestamps in local time still work.
 constexpr kernel::Time kAhead = 24 * 3'600 * kernel::Time{1'000'000};
 
 constexpr const char* kTimeHint =

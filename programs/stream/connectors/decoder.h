@@ -32,7 +32,8 @@ struct Message {
   std::map<std::string_view, std::optional<std::string_view>> headers = {};
 };
 
-// MessageRows: builds a batch of the message metadata that a table uses (Table::message).
+// MessageRows: a table can use the metadata of a Kafka or queue message, such as `_timestamp`, as
+// columns (Table::message). This class builds a batch with those columns.
 class MessageRows {
  public:
   // REQUIRES: !table.message.empty().
@@ -128,9 +129,9 @@ class Decoder {
   kernel::Shape shape_;                // the structure of a line; for CSV, one part for each field
   JsonFields json_;
   std::vector<bool> found_;  // for each of shape_.names: seen in some line
-  // If true, json_ adds the missing fields to each line before DuckDB parses the line. The flag is
-  // set once a batch of JSON lines fails to decode, for example because a field is missing. It is
-  // set from the start if values must be checked for rounding (exact.h).
+  // DuckDB's parser fails on a JSON line that lacks a field. If this flag is true, json_ first adds
+  // the missing fields to each line. That extra pass is turned on once a batch has failed to
+  // decode, or from the start if it must also check values for rounding (exact.h).
   bool has_gaps_ = false;
   std::vector<std::string> completed_;  // the lines with missing fields added
   std::optional<Changes> changes_;

@@ -140,8 +140,8 @@ class Generator final : public Source {
         query_(std::move(query)),
         rows_(rows),
         rate_(rate),
-        // A block holds about one millisecond of rows, so that a low rate gives a steady flow
-        // instead of rare bursts of full batches.
+        // Rows are emitted in blocks of about one millisecond's worth, so that a low rate gives a
+        // steady flow instead of rare bursts of full batches.
         block_(rate == 0 ? static_cast<int64_t>(kernel::kBatchRowsMax)
                          : std::clamp<int64_t>(rate / 1'000, 1, kernel::kBatchRowsMax)) {}
 
@@ -188,9 +188,9 @@ class Generator final : public Source {
 
   const Making* making() const override { return &making_; }
 
-  // Returns the state to checkpoint: the block size, and how many numbers each partition of the
-  // counter has generated (see kStripes). The block size decides which numbers belong to a
-  // partition, so it must stay the same even if the job resumes with a different rate.
+  // Returns the state to checkpoint. Row numbers are dealt out to partitions in blocks (see
+  // kStripes), so the state is the block size and each partition's progress. A job that resumes
+  // with a different rate must keep the old block size, or numbers would change partitions.
   Result<std::string> position() const override {
     std::string bytes;
     Writer writer(bytes);

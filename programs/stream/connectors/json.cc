@@ -520,8 +520,8 @@ bool JsonRows::find_column(JsonScanner& scanner, size_t place, FoundName& column
   if (guesses_.size() <= place) {
     guesses_.resize(place + 1);
   }
-  // Expect the next line to have the same field at this position. The guess is compared with the
-  // raw input, so it misses if the name contains escapes. The name is then parsed normally.
+  // Lines usually have their fields in the same order, so cache this position's name and column for
+  // the next line. A name with escapes misses the cache, and is parsed normally.
   guesses_[place] = {std::string(name) + '"', column};
   return true;
 }
@@ -532,7 +532,7 @@ bool JsonRows::read_field(JsonScanner& scanner, FoundName column, size_t row) {
   }
   Field& field = fields_[column.number];
   // An earlier field of this line matched the same column. An exact name wins over one that differs
-  // in case. A line with two exact matches is left to DuckDB's parser.
+  // in case. A line with two exact matches falls back to DuckDB's slower JSON parser.
   if (field.last_row == row + 1) {
     if (!column.is_exact) {
       return scanner.skip_value();

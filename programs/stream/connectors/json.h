@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// JSON parsing for the decoder: a tokenizer (JsonScanner), a pass that adds missing fields
-// (JsonFields), and a fast parser for flat objects (JsonRows).
+// Helpers that turn a stream's JSON input into rows: a tokenizer (JsonScanner), a pass that adds
+// missing fields (JsonFields), and a fast parser for flat objects (JsonRows).
 #pragma once
 
 #include <cstdint>
@@ -94,7 +94,8 @@ class JsonFields {
   [[nodiscard]] bool split(std::string_view object, std::vector<Member>& fields);
   // Returns true if the object passed to the last complete() had the field shape.names[number].
   [[nodiscard]] bool has_field(size_t number) const { return has_[number]; }
-  // Returns an error if the last complete() found a value that the cast to its column would change.
+  // Returns an error if the last complete() found a value that does not fit its column exactly,
+  // such as 1.6 for an integer, which DuckDB would silently round.
   [[nodiscard]] const Status& misfit() const { return misfit_; }
 
  private:

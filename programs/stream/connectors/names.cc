@@ -84,7 +84,7 @@ std::string with_types(std::string_view type,
     const std::string_view word = type.substr(0, end);
     type.remove_prefix(word.size());
     // Replace the type names listed in `others`. Skip a word that is followed by a space, because
-    // it is a field name or part of a multi-word type name.
+    // it is a field name, as in STRUCT(date INT), or part of a multi-word type name.
     const auto other = type.starts_with(' ') ? others.end() : others.find(word);
     result += other == others.end() ? word : other->second;
   }

@@ -71,7 +71,8 @@ namespace quorate::stream {
          option == "if_unconfirmed";
 }
 
-// Returns true if the option `timestamps` applies to the column or to a value nested in it.
+// Returns true if the column is or contains a TIMESTAMP without a time zone. The option
+// `timestamps` says how a source encodes such values.
 [[nodiscard]] bool has_timestamps(const kernel::Column& column);
 
 }  // namespace quorate::stream

@@ -117,15 +117,15 @@ struct Layout {
     }
     return layout;
   }
-  // The SELECT list contains the name and type of each column, so comparing the lists also detects
-  // a renamed column or a changed type.
+  // `files.select` is the SELECT list that produces the file's columns. It contains each name and
+  // type, so the comparison also detects a renamed column or a changed type.
   bool operator==(const Layout& other) const {
     return files.select == other.files.select && files.options == other.files.options;
   }
 };
 
-// Portion: what one checkpoint stores for this sink. These are the rows since the previous
-// checkpoint, the file that they belong to, and whether they complete that file.
+// Portion: what one checkpoint stores for this sink: the rows since the previous checkpoint, the
+// file that they belong to, and whether they are the last rows of that file (`completes`).
 struct Portion {
   OpenFile file;  // the file as it was before these rows were added
   Layout layout;
@@ -366,8 +366,8 @@ class RotatingSink final : public Sink {
   OpenFile open_;
   std::string rows_;  // rows that seal() has not yet moved into a checkpoint
   bool is_held_ = false;
-  // True once put_out() has been called. put_out() normally returns early if it has nothing to
-  // write. The first call does not, because a crash may have left a file half published.
+  // True once put_out(), which writes a checkpoint's rows, has been called. Its first call runs
+  // even without rows, to finish publishing a file if a crash has interrupted that.
   bool has_put_ = false;
 };
 

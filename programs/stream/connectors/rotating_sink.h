@@ -22,8 +22,8 @@
 
 namespace quorate::stream {
 
-// Opens the sink. If `attempt` is set, a FileGuard (see sink.h) keeps earlier attempts of the job
-// from writing to the directory.
+// Opens the sink. A job that was moved to another worker may still be running on the old one. If
+// `attempt` is set, a FileGuard (sink.h) keeps such earlier attempts from writing to the directory.
 [[nodiscard]] Result<std::unique_ptr<Sink>> open_rotating_sink(
     kernel::Engine& engine, const kernel::Table& table, const std::vector<kernel::Column>& columns,
     const std::optional<Attempt>& attempt);

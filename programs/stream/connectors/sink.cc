@@ -465,7 +465,8 @@ Result<Output> open_output(const kernel::Table& table, bool is_resumed,
   }
   output.put = [file, descriptor, path, write](uint64_t place, std::string_view text) {
     RETURN_IF_ERROR(write([&] { return put_at(descriptor, path, place, text); }));
-    // Sync now: once the next checkpoint replaces this one, lost text could not be written again.
+    // After a crash, only the text in the newest checkpoint can be written again. So this text must
+    // be durable before the next checkpoint.
     return ::fdatasync(descriptor) == 0 ? Status::success() : failed_at(path);
   };
   return output;

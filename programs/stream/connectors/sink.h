@@ -39,8 +39,8 @@ class FileGuard {
   [[nodiscard]] static Result<std::unique_ptr<FileGuard>> claim(const std::string& path,
                                                                 const Attempt& attempt);
 
-  // Calls `function`, which writes to the file, while holding the lock. Fails without calling it if
-  // this attempt no longer owns the file.
+  // Calls `function`, which writes to the file, while the ".owner" file is locked. Fails without
+  // calling it if another attempt of the job has taken over the file.
   [[nodiscard]] Status write(const std::function<Status()>& function) const;
 
  private:
@@ -63,9 +63,9 @@ struct Output {
   // Optional. Announces the position and text of a later call of `put`, so that the output can
   // prepare for that write. Called before the checkpoint that contains the text is stored.
   std::function<Status(uint64_t, std::string_view)> reserve = {};
-  // The position of the first write. An output that deduplicates rows by position, such as a queue,
-  // sets a value that is unique to this process. If unset, writing starts at 0, or after the rows
-  // of the restored checkpoint.
+  // The position of the first write. Some outputs, such as queues, drop a row whose position they
+  // have seen before, so they set a value that is unique to this process. If unset, writing starts
+  // at 0, or after the rows of the restored checkpoint.
   std::optional<uint64_t> begin = {};
   // Returns the amount by which writing the given text advances the output position. If unset, the
   // position advances by the size of the text in bytes.
@@ -88,13 +88,14 @@ class Sink : public Operator {
   // them only once that checkpoint is complete, so each row appears exactly once, even after a
   // crash.
 
-  // Makes the sink buffer its rows for seal(), so that flush() writes nothing. Call it before the
-  // first row.
+  // Makes the sink keep its rows for the next checkpoint (see seal()), so that flush() writes
+  // nothing. Call it before the first row.
   virtual void hold() {}
   [[nodiscard]] virtual size_t held_bytes() const { return 0; }
   // Removes the buffered rows and returns them for a checkpoint.
   [[nodiscard]] virtual Result<std::string> seal() { return std::string(); }
-  // Prepares the output for rows that seal() returned, before their checkpoint is stored.
+  // Called with the result of seal() before its checkpoint is stored. The output may prepare for
+  // these rows, for example by creating deduplication counters.
   [[nodiscard]] virtual Status reserve(std::string_view) { return Status::success(); }
   // Writes a checkpoint's rows (the result of seal()) to the output, once the checkpoint is
   // complete. This function must be idempotent, because it gets the same rows again after a
@@ -153,11 +154,11 @@ struct SortedSet {
 };
 [[nodiscard]] SortedSet sorted_set_of(const kernel::Table& table);
 
-// Returns a SQL expression for the key that identifies a row, or "" if the table has no key. For a
-// sorted set, the expression combines the Redis key and the member.
+// Returns a SQL expression for the key that identifies a row, or "" if the table has no key. If the
+// table writes to Redis sorted sets, the expression combines the Redis key and the member.
 [[nodiscard]] std::string key_expression(const kernel::Table& table);
-// Returns a SQL expression for the value to store under a row's key: the option `value`, or else
-// the row as JSON. It yields NULL for a deleted row.
+// Returns a SQL expression for the value to store under a row's key: the table's option `value`, or
+// else the row as JSON. It yields NULL for a deleted row.
 [[nodiscard]] std::string value_expression(const kernel::Table& table,
                                            std::vector<kernel::Column> columns);
 

@@ -41,8 +41,9 @@ class Source {
  public:
   virtual ~Source() = default;
 
-  // Makes the source read only the given share of its input. Returns false if the source cannot be
-  // split. Must be called before resume().
+  // Each reader thread has its own Source. Makes this one read only its share of the input, such as
+  // some Kafka partitions. Returns false if the source cannot be split. Must be called before
+  // resume().
   [[nodiscard]] virtual bool divide(const Share&) { return false; }
 
   // Waits for rows and passes them to `visit` in one or more batches. A batch has the columns of

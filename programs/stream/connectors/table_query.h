@@ -20,14 +20,15 @@ namespace quorate::stream {
 // Returns the columns with the types that they have in the input, where timestamps may be numbers.
 [[nodiscard]] std::vector<kernel::Column> read_columns(const kernel::Table& table);
 
-// Returns "SELECT <values> FROM <from>". `values` has one SQL expression for each column of
-// read_table(), which is converted to that column's type. An empty expression yields NULL.
+// Returns "SELECT <values> FROM <from>". `values` has one SQL expression for each column of the
+// table that is not computed, which is converted to that column's type. An empty expression yields
+// NULL.
 [[nodiscard]] std::string read_query(const kernel::Table& table,
                                      const std::vector<std::string>& values,
                                      const std::string& from);
 // Returns a query that selects all columns of the table, followed by the watermark. Its input
-// `from` must have the columns of read_table() and the message metadata. The column for a row's
-// arrival time is NULL; the class Feed fills it in later.
+// `from` must have the table's non-computed columns and the message metadata. The column for a
+// row's arrival time is NULL; the class Feed fills it in later.
 [[nodiscard]] std::string table_query(const kernel::Table& table, const std::string& from);
 
 // Returns the subquery that computes the rows of a generator source from the option `values`. The
@@ -38,7 +39,8 @@ namespace quorate::stream {
 // Fails if an expression in the table's options is invalid. The error names the option.
 [[nodiscard]] Status check_expressions(kernel::Engine& engine, const kernel::Table& table);
 
-// Returns the option `timestamps`, or its default.
+// Returns the format of the table's timestamps, such as "zoned" or "s": the option `timestamps`, or
+// its default.
 [[nodiscard]] std::string timestamps_of(const kernel::Table& table);
 
 }  // namespace quorate::stream

@@ -16,15 +16,16 @@ namespace {
 using Clock = std::chrono::steady_clock;
 
 constexpr auto kPause = std::chrono::milliseconds(200);
-// The pause between two previews, as a multiple of the time that the last one took to compute.
-// Previews thus use at most a fifth of the job's time.
+// A preview redraws the rows that may still change. This is the pause between two previews, as a
+// multiple of the time that the last one took to compute. Previews thus use at most a fifth of the
+// job's time.
 constexpr int kRestPerPreview = 4;
 constexpr size_t kPreviewRowsMax = 20;
 constexpr size_t kCellMax = 40;
 
 using Row = std::vector<std::string>;
 
-// Compares cells by their count of leading digits first, so that numbers sort numerically.
+// Compares cells by their count of leading digits first, so that "9" sorts before "10".
 struct ByCells {
   bool operator()(const Row& one, const Row& other) const {
     return std::lexicographical_compare(

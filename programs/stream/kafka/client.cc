@@ -44,8 +44,9 @@ Result<Settings> all_settings(const kernel::Table& table, rd_kafka_type_t type, 
   ours.emplace_back("bootstrap.servers", option(table, "brokers"));
   for (const auto& [name, value] : ours) {
     const auto given = std::ranges::find(*all, name, &Settings::value_type::first);
-    // The user must not change a setting that the job needs (`ours`). The exception is group.id: a
-    // sink silently replaces the user's value with its own consumer group.
+    // The user must not change a setting that the job needs (`ours`). Only group.id is replaced
+    // silently: a sink needs its own consumer group, whose offset counts the records it has
+    // written.
     if (given != all->end() && given->second != value && name != "group.id") {
       return Status(Code::kInvalidArgument, "table " + table.name + ": the Kafka setting " + name +
                                                 " cannot be changed, because the job sets it");

@@ -39,8 +39,8 @@ struct Part {
 
 class Transactions {
  public:
-  // `id` is both the transactional id and the name of the consumer group. The table must outlive
-  // this object.
+  // `id` is the transactional id. It also names the consumer group whose offset stores the count of
+  // committed records. The table must outlive this object.
   Transactions(const kernel::Table& table, std::string id) : table_(table), id_(std::move(id)) {}
 
   // Blocks until the part is committed, and retries while the brokers are unavailable. If the
@@ -53,8 +53,8 @@ class Transactions {
   void give_up() { is_given_up_ = true; }
 
   [[nodiscard]] const std::string& id() const { return id_; }
-  // Returns the number of committed records, or 0 if the brokers have expired the consumer group
-  // offset that stores this number.
+  // Returns the number of committed records, which each transaction stores as the offset of a
+  // consumer group. Returns 0 if the brokers have expired that offset.
   [[nodiscard]] Result<uint64_t> committed() const;
 
  private:
@@ -150,7 +150,7 @@ Status Transactions::try_to_put(const Part& part) {
   return commit(part);
 }
 
-// Repeats a call as long as its error is retriable.
+// Repeats a call of librdkafka's transaction API as long as its error is retriable.
 template <class Call>
 Status Transactions::repeat(const Call& call) const {
   Error error(call());
@@ -204,8 +204,8 @@ Status Transactions::commit(const Part& part) {
 namespace {
 
 constexpr size_t kGatheredBytesMax = 16 << 20;
-// Deduplication after a restart assumes that the brokers retain a consumer group's offset for at
-// least this long. Their default is a week.
+// To avoid duplicates after a restart, the sink stores its count of written records as a consumer
+// group offset. It assumes that the brokers retain that offset this long. Their default is a week.
 constexpr kernel::Time kOffsetRetentionMin = kernel::Time{3'600} * 1'000'000;
 
 // Returns a random transactional ID. Kafka stores the count of committed records under this ID.
@@ -271,9 +271,8 @@ class KafkaSink final : public Sink {
   void hold() override { is_held_ = true; }
   size_t held_bytes() const override { return records_.size(); }
 
-  // Returns the buffered rows for a new checkpoint. First waits until Kafka has committed the
-  // previous checkpoint's rows. The new checkpoint replaces the previous one, so those older rows
-  // could not be resent after a crash.
+  // Returns the buffered rows for a new checkpoint. After a crash, only the rows of the newest
+  // checkpoint can be resent. So this first waits until Kafka has committed the previous rows.
   Result<std::string> seal() override {
     RETURN_IF_ERROR(await_send());
     std::string sealed;

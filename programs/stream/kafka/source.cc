@@ -27,8 +27,8 @@ using Clock = std::chrono::steady_clock;
 constexpr int kWaitMillis = 20;
 // The timeout for requests that block the job's thread.
 constexpr int kAnswerMillis = 200;
-// The timeout for requests from a background thread. Their responses queue behind a fetch request,
-// which a broker holds for half a second if it has no messages.
+// The timeout of the background request that checks whether a broker is reachable. Its response
+// queues behind a fetch request, which a broker holds for half a second if it has no messages.
 constexpr int kSlowAnswerMillis = 2'000;
 constexpr auto kDiscoveryInterval = std::chrono::seconds(30);
 constexpr auto kMissingTopicInterval = std::chrono::milliseconds(500);
@@ -242,8 +242,8 @@ class KafkaSource final : public Source {
     }
     Reader reader(position);
     const uint64_t skipped = reader.varint();
-    // All reader threads get all saved positions, so only thread 0 restores the count of skipped
-    // lines. Otherwise those lines would be counted several times.
+    // `skipped` counts the malformed messages that the job has ignored. All reader threads get all
+    // saved positions, so only thread 0 restores the count, or it would be multiplied.
     skipped_before_ += share_.index == 0 ? skipped : 0;
     for (size_t left = reader.count(25); left > 0; --left) {
       const auto id = static_cast<int32_t>(reader.varint());
@@ -383,8 +383,8 @@ class KafkaSource final : public Source {
         failed_at_ = now;
       }
     }
-    // No probes are needed for a single partition, because it cannot hold back the watermark of any
-    // other partition.
+    // The check only serves to keep an idle partition from holding back the watermark of the
+    // others. A topic with a single partition does not need it.
     const bool is_alone = share_.count == 1 && partitions_.size() == 1;
     if (partitions_.empty() || is_alone || answer_.valid() || now < asked_at_ + kAskInterval) {
       return;
@@ -425,8 +425,8 @@ class KafkaSource final : public Source {
     }
     partition.since = Clock::now();
     partition.is_at_end = false;
-    // If nothing was collected, the first message yields no row and is skipped. That happens past
-    // the stop offset, and for a tombstone in a table that is not a changelog.
+    // Skip the first message if it yields no row. That happens past the stop offset, and for a
+    // tombstone in a table that is not a changelog.
     if (lines_.empty()) {
       partition.next = std::max(partition.next, first.offset + 1);
       return 1;

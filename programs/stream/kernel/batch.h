@@ -128,7 +128,8 @@ void slice(Batch& batch, size_t begin, size_t end, const std::function<void(Batc
 
 // Calls `visit` with the columns of both batches, which must have the same number of rows.
 void beside(const Batch& left, const Batch& right, const std::function<void(Batch&)>& visit);
-// Calls `visit` with a version of the batch in which all values of `columns` are `time`.
+// Calls `visit` with a version of the batch in which all values of `columns` are `time`. This fills
+// in the arrival time of rows.
 void stamp(const Batch& batch, const std::vector<size_t>& columns, Time time,
            const std::function<void(Batch&)>& visit);
 

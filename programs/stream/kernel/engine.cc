@@ -296,8 +296,9 @@ namespace {
 
 constexpr const char* kConnectorTable = "edge";
 
-// The SQL macro gap_fill(). When a row arrives, the time gap before it is filled with copies of the
-// previous row. No output depends on later input, so no row ever has to be retracted.
+// The SQL macro gap_fill() fills the gaps in a time series. When a row arrives, the previous row is
+// repeated once per `step` up to the new row's time. No output depends on later input, so no row
+// ever has to be retracted.
 constexpr const char* kGapFill = R"sql(
 CREATE MACRO gap_fill(source, event_time, step, key := 0) AS TABLE
 WITH stream_pairs AS (
@@ -575,8 +576,8 @@ duckdb::unique_ptr<duckdb::LogicalOperator> Engine::Body::plan(
       inline_ctes(*planner.plan);
       duckdb::Optimizer optimizer(*planner.binder, *connection.context);
       plan = optimizer.Optimize(std::move(planner.plan));
-      // Mark CTEs for inlining again. The optimizer adds a new CTE if the query uses mode()
-      // together with other aggregates.
+      // Inline the CTEs once more, because the optimizer may have added one. It does so if the
+      // query uses mode() together with other aggregates.
       inline_ctes(*plan);
       plan = duckdb::CTEInlining(optimizer).Optimize(std::move(plan));
       plan->ResolveOperatorTypes();
@@ -614,7 +615,7 @@ const duckdb::CatalogEntry& Engine::Body::look_up(Table& table) {
 // Creates the table T_late or T_skipped, which receives the late rows or skipped lines of a stream
 // T. `definition` is the text that follows the name in CREATE TABLE.
 void Engine::Body::add_companion(const std::string& name, const std::string& definition) {
-  // If CREATE OR REPLACE has replaced a stream T, replace its old T_late or T_skipped table too.
+  // If CREATE OR REPLACE has replaced the stream, this table already exists and is replaced too.
   const auto known = tables.find(name);
   const bool replaces = known != tables.end() && known->second.is_companion;
   run(connection, std::string(replaces ? "CREATE OR REPLACE" : "CREATE") + " TABLE " +
@@ -859,8 +860,8 @@ void Engine::Body::keep(const duckdb::CatalogEntry& table) {
 void Engine::Body::keep_tables_of(const duckdb::LogicalOperator& plan) {
   if (plan.type == duckdb::LogicalOperatorType::LOGICAL_GET) {
     if (const auto table = plan.Cast<duckdb::LogicalGet>().GetTable();
-        // Only DuckDB's own tables have a stable catalogue entry that check_kept() can compare.
-        // Entries of other kinds are created again in each transaction.
+        // check_kept() detects a replaced table by comparing catalogue entries. That works only for
+        // DuckDB's own tables; other kinds get a new entry in each transaction.
         table && table->IsDuckTable()) {
       keep(*table);
     }
@@ -885,8 +886,9 @@ void Engine::Body::check_kept() {
   });
 }
 
-// Rejects a change of the SQL dialect after the first stream was declared. A stream's options and
-// computed columns are parsed only when the job starts, so the change would alter their meaning.
+// Rejects a change of a setting that affects how SQL is parsed, once a stream has been declared. A
+// stream's options and computed columns are parsed only when the job starts, so the change would
+// alter their meaning.
 void Engine::Body::check_new_dialect() const {
   if (!tables.empty()) {
     throw duckdb::BinderException(
@@ -936,8 +938,8 @@ void Engine::Body::create_stream(duckdb::unique_ptr<duckdb::SQLStatement> parsed
   statement.kind = Statement::Kind::kTable;
   Table& table = statement.table;
   take_declaration(*connection.context, info.Cast<duckdb::CreateTableInfo>(), table);
-  // Allow CREATE OR REPLACE of a stream: check_kept() must not object when the old stream and its
-  // T_late and T_skipped tables disappear.
+  // The tables in `kept` must not be dropped. To allow CREATE OR REPLACE of a stream, remove the
+  // old stream from that list, together with its tables of late rows and skipped lines.
   std::erase_if(kept, [&](const auto& each) {
     const Table* const stream = find_stream(tables, *each.first);
     return stream != nullptr &&
@@ -947,8 +949,8 @@ void Engine::Body::create_stream(duckdb::unique_ptr<duckdb::SQLStatement> parsed
   execute(std::move(parsed));
   if (has_rows) {
     throw duckdb::BinderException(
-        "table %s: declare its columns and fill it with INSERT INTO, or use CREATE "
-        "MATERIALIZED VIEW",
+        "table %s: a stream cannot be created with AS SELECT; declare its columns and fill it "
+        "with INSERT INTO, or use CREATE MATERIALIZED VIEW",
         table.name);
   }
   keep(look_up(table));
@@ -973,7 +975,8 @@ std::vector<Statement> Engine::Body::create_view(duckdb::unique_ptr<duckdb::SQLS
   auto& info = parsed->Cast<duckdb::CreateStatement>().info->Cast<duckdb::CreateTableInfo>();
   if (info.query == nullptr || !info.columns.empty() ||
       info.on_conflict != duckdb::OnCreateConflict::ERROR_ON_CONFLICT) {
-    throw duckdb::BinderException("write CREATE MATERIALIZED VIEW name [WITH (...)] AS SELECT ...");
+    throw duckdb::BinderException(
+        "unsupported syntax: write CREATE MATERIALIZED VIEW name [WITH (...)] AS SELECT ...");
   }
   duckdb::unique_ptr<duckdb::SQLStatement> select = std::move(info.query);
   info.columns = columns_of(select->Copy());

@@ -75,9 +75,9 @@ struct Table {
   return table + "_skipped";
 }
 
-// Returns a pseudo table name by which the planner tells the decoder that a temporal join reads
-// `table`: in that case, Engine::used_columns() of this name is not empty. The decoder then gives
-// each deletion its own timestamp, which such a join needs.
+// If a temporal join reads `table`, the decoder must give each deletion its own timestamp. The
+// planner signals this by marking a dummy table as used (Engine::used_columns()). Returns the name
+// of that dummy table.
 [[nodiscard]] inline std::string versions_table(const std::string& table) {
   return table + " versions";
 }
@@ -124,8 +124,8 @@ class Engine {
   // Makes read() translate each query to the SQL of Apache Flink too, and fail if that is
   // impossible.
   void translate_for_flink();
-  // Returns true if read() has skipped statements in validation mode, because the script depends on
-  // the machine that will run it (see only_check()).
+  // Returns true if validation (only_check()) was incomplete, because the script needs something
+  // that only the machine that will run it has, such as a local file.
   [[nodiscard]] bool has_stopped_checking() const;
   // Enables Python functions and get_key(). Call it before read(). `outside` must outlive all
   // queries that this engine compiles.

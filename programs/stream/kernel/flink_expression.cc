@@ -168,8 +168,8 @@ std::string flink_operand(const duckdb::Expression& operand, const FlinkNames& n
 
 std::string flink_comparison(duckdb::ExpressionType type, const duckdb::Expression& left,
                              const duckdb::Expression& right, const FlinkNames& names) {
-  // Strings are ordered by their hex encoding, because Flink compares UTF-16 code units, whereas
-  // DuckDB compares UTF-8 bytes.
+  // DuckDB orders strings by UTF-8 bytes, but Flink by UTF-16 code units. To get DuckDB's order,
+  // compare their hex encodings.
   const std::string sign = duckdb::ExpressionTypeToOperator(type);
   if (letter_of(left.GetReturnType()) == 's' && (sign[0] == '<' || sign[0] == '>')) {
     return "(HEX(" + flink_value(left, names) + ") " + sign + " HEX(" + flink_value(right, names) +

@@ -26,8 +26,9 @@ using FlinkNames = std::function<std::string(const duckdb::ColumnBinding&)>;
 // Returns SQL that normalizes a DOUBLE for use in comparisons and keys. It turns -0 into 0, because
 // Flink would put them into different groups. It fails the job on NaN, which Flink cannot order.
 [[nodiscard]] std::string flink_comparable(const std::string& number);
-// Returns SQL that yields `value` if abs(`estimate`) < `limit`, and otherwise fails the job with an
-// overflow error. `estimate` is an expression of type DOUBLE.
+// Adds an overflow check to the expression `value`. `estimate` is the same number computed as a
+// DOUBLE. The returned SQL fails the job if abs(`estimate`) >= `limit`, and otherwise yields
+// `value`.
 [[nodiscard]] std::string flink_below(double limit, const std::string& estimate,
                                       const std::string& value, const std::string& type);
 [[nodiscard]] std::string flink_type_of(const duckdb::LogicalType& type);

@@ -26,10 +26,10 @@ constexpr size_t kFlinkFixedRowsMax = 32;
 // The maximum number of rows with the same join key in an ordinary (non-stream) table. The join
 // becomes a UNION ALL with one branch per possible match.
 constexpr size_t kFlinkMatchesMax = 16;
-// The limit for a top-n query that should number its rows without dropping any.
+// Rows are numbered with Flink's top-n query, which needs a limit n. This limit keeps all rows.
 constexpr int64_t kFlinkAllRows = INT32_MAX;
-// The number of digits that a 38-digit sum reserves as headroom, because Flink's SUM does not
-// report an overflow. The job fails if a summed value has more than 38 - kFlinkRowDigits digits.
+// Flink's SUM does not report an overflow of its 38 digits. So the job fails if a summed value has
+// more than 38 - kFlinkRowDigits digits, which leaves room to add up 10^kFlinkRowDigits values.
 constexpr int kFlinkRowDigits = 12;
 
 size_t index_in(const FlinkFields& fields, const duckdb::ColumnBinding& column) {
@@ -67,8 +67,8 @@ FlinkField field_in(FlinkRelation& rows, const duckdb::Expression& expression) {
   return rows.fields[index];
 }
 
-// If the field at `index` is a DOUBLE, normalizes it with flink_comparable(), so that Flink sorts
-// and groups it correctly. Returns `index`.
+// Flink treats -0 and 0 as different keys, and cannot order NaN. So if the field at `index` is a
+// DOUBLE, this normalizes it with flink_comparable(). Returns `index`.
 size_t make_comparable(FlinkRelation& rows, size_t index) {
   if (rows.fields[index].type == "DOUBLE" && !rows.fields[index].is_comparable) {
     rows.flush();
@@ -331,9 +331,9 @@ class FlinkOver {
     return rows_.fields.back().name;
   }
 
-  // Returns SQL for `value` in the row `distance` rows earlier, encoded by boxed(), or NULL if
-  // there is no such row. Flink's LAG is not used, because it returns the same value for all rows
-  // with equal timestamps.
+  // Emulates LAG, because Flink's LAG returns the same value for all rows with equal timestamps.
+  // Returns SQL for `value` in the row `distance` rows earlier, encoded as a string (see boxed()),
+  // or NULL if there is no such row.
   std::string earlier(const FlinkField& value, int64_t distance) {
     const std::string rows = std::to_string(distance);
     const std::string list =
@@ -388,7 +388,7 @@ class FlinkOver {
     orders_.push_back({box});
     rows_.top(partitions_, orders_, kFlinkAllRows);
     FlinkFields keys;
-    // Look up the partition fields again, because top() has changed their `role`.
+    // top() has changed the fields' `role`, so the copies in partitions_ are stale.
     for (const FlinkField& key : partitions_) {
       keys.push_back(*std::ranges::find(rows_.fields, key.name, &FlinkField::name));
     }
@@ -443,8 +443,8 @@ struct FlinkTable {
   FlinkFields nulls;
   std::vector<FlinkFields> rows;
 
-  // Looks up a row of this table and appends its columns to `target`. `number` is a SQL expression
-  // for the row number, counted from 1. The number rows.size() + 1 yields NULLs.
+  // Appends the columns of one row of this table to `target`. Each column becomes an ARRAY of
+  // literals, indexed by the SQL expression `number`, from 1. Index rows.size() + 1 yields NULLs.
   void add_row(FlinkRelation& target, const std::string& number) const {
     for (size_t i = 0; i < nulls.size(); ++i) {
       std::string values = "ARRAY[";
@@ -488,9 +488,9 @@ class FlinkPlanner {
   FlinkRelation join(duckdb::LogicalOperator& clause);
   FlinkRelation as_of_join(duckdb::LogicalComparisonJoin& clause);
   [[nodiscard]] bool is_fixed(const duckdb::LogicalOperator& clause) const;
-  // Returns the names of the streams that the clause reads, such as "a and b". DuckDB may copy the
-  // clauses of a view or a CTE. This text is the same for all such copies, whereas a pointer to the
-  // clause is not.
+  // Returns the names of the streams that the clause reads, such as "a and b". note_arbitrary()
+  // uses this text to recognize a clause that a query uses twice. A pointer would not do, because
+  // DuckDB may copy the clauses of a view or a CTE.
   [[nodiscard]] std::string sources_of(const duckdb::LogicalOperator& clause) const;
   // Returns the nearest ancestor of the current clause that is not a projection, or null.
   [[nodiscard]] const duckdb::LogicalOperator* consumer() const;
@@ -686,9 +686,9 @@ FlinkRelation FlinkPlanner::unnest(duckdb::LogicalOperator& clause) {
     values.push_back(value_in(rows.fields, *elements->GetChildren()[i]));
   }
   if (values.empty()) {
-    refuse_for_flink(
-        hop ? "this many overlapping windows over rows that an earlier operator has buffered"
-            : "unnest() of " + list.ToString());
+    refuse_for_flink(hop ? "a hop() with this many slides per window, over rows that an earlier "
+                           "operator has buffered"
+                         : "unnest() of " + list.ToString());
   }
   std::vector<FlinkRelation> copies(values.size(), rows);
   for (size_t i = 0; i < values.size(); ++i) {
@@ -872,8 +872,8 @@ FlinkRelation FlinkPlanner::set_operation(duckdb::LogicalSetOperation& clause) {
   rows.fields.pop_back();
   const size_t count = rows.fields.size();
   for (size_t i = 0; i < count && !clause.setop_all; ++i) {
-    // Reject columns with a collation. Set operations need their own check, because DuckDB's binder
-    // applies collations to all other clauses, but not to these.
+    // Collations cannot be translated. In other clauses, DuckDB's binder adds them to the plan,
+    // where they are rejected. It does not do so for set operations, so check the types here.
     duckdb::unique_ptr<duckdb::Expression> key = constant(duckdb::Value(clause.types[i]));
     if (duckdb::ExpressionBinder::PushCollation(*connection_.context, key, clause.types[i])) {
       refuse_for_flink("a collation in " + clause.GetName());
@@ -1257,8 +1257,8 @@ FlinkRelation FlinkPlanner::as_of_join(duckdb::LogicalComparisonJoin& clause) {
   std::vector<FlinkRelation::Order> orders = {{all[time]}, {all.back(), is_strict}};
   for (auto box = boxes; box + 1 != all.end(); ++box) {
     calls.push_back({"LAST_VALUE(", *box, "STRING"});
-    // Break ties by value, so that the same row is chosen if Flink computes this join more than
-    // once.
+    // Flink may compute this join twice if the query uses its result twice. Break ties by value, so
+    // that the same row is chosen each time.
     orders.push_back({*box});
   }
   rows.sort(keys, orders);

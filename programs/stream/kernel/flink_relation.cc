@@ -11,8 +11,8 @@ namespace {
 
 using FlinkRole = FlinkField::Role;
 
-// A retention of 100 years, which stands for "forever". If only one table of a join sets the option
-// `keep`, the other table gets this value.
+// The table option `keep` says how long a join retains the table's rows. If only one table of a
+// join sets it, the other table gets this retention of 100 years, which stands for "forever".
 constexpr Time kFlinkForever = Time{36'500} * 86'400 * 1'000'000;
 
 void add_item(std::string& list, const std::string& item) {
@@ -152,7 +152,8 @@ void FlinkRelation::add_window(const FlinkField& time, Time size, Time slide,
   window_ = {size, slide, time.offset, "window_start", "window_end", "window_time"};
   for (FlinkField& field : fields) {
     field.role = key && field.name == key->name ? FlinkRole::kSessionKey : FlinkRole::kPlain;
-    // A session window (slide == 0) delays its rows, so their event times are no longer usable.
+    // A session window (slide == 0) emits its rows only when the session closes. Their event times
+    // are behind the watermark by then, so later operators cannot use them as event times.
     field.rowtime = slide == 0 ? "" : field.rowtime;
   }
   rename();
@@ -374,7 +375,7 @@ std::optional<FlinkRelation::Interval> FlinkRelation::retention(const FlinkRelat
     return std::nullopt;
   }
   if (first.rowtime.empty() || second.rowtime.empty()) {
-    refuse_for_flink("the option keep unless both sides of the join have an event time");
+    refuse_for_flink("the table option 'keep' in a join where one side has no event time");
   }
   return Interval{times.left, times.right, second.keep > 0 ? -second.keep : -kFlinkForever,
                   first.keep > 0 ? first.keep : kFlinkForever};

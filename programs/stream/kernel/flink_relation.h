@@ -27,9 +27,9 @@ struct FlinkField {
   std::string type = {};
   duckdb::ColumnBinding binding = {};  // the corresponding column in DuckDB's plan, if any
   Role role = Role::kPlain;            // whether it is a window bound or a session key
-  // The name of the hidden event time column from which this field is derived, or empty. The
-  // field's value is the event time plus `offset`. The hidden column holds the event time truncated
-  // to milliseconds.
+  // Flink needs a special event time column with a watermark (a "rowtime"), which is hidden from
+  // callers and truncated to milliseconds. If this field's value is an event time plus `offset`,
+  // this is the name of that column. Otherwise it is empty.
   std::string rowtime = {};
   Time offset = 0;
   Time keep = 0;               // for an event time column: its table's option `keep`
@@ -111,13 +111,14 @@ class FlinkRelation {
   // Keeps the first rows of each partition, and appends their row number.
   void top(const FlinkFields& partitions, const std::vector<Order>& orders, int64_t count);
   // Sorts each partition by `orders`, which determines how over() orders rows with equal event
-  // times.
-  // REQUIRES: the first sort key is ascending, and its field has a rowtime.
+  // times. REQUIRES: the first sort key is ascending, and its field is derived from an event time
+  // column (FlinkField::rowtime).
   void sort(const FlinkFields& partitions, const std::vector<Order>& orders);
   // Adds a runtime check that fails the job unless `time` is a whole number of milliseconds, which
   // is the precision of event time in Flink.
   void require_millis(const FlinkField& time);
-  // Appends the results of window functions that are ordered by the rowtime of `time`.
+  // Appends the results of window functions (OVER), ordered by the event time column from which
+  // `time` is derived.
   void over(const std::vector<Call>& calls, const FlinkFields& partitions, const FlinkField& time,
             const std::string& frame);
   void limit(uint64_t count, uint64_t offset);

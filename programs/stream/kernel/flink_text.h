@@ -19,7 +19,8 @@ inline constexpr Time kFlinkTimeUnit = 1'000;
 struct FlinkQuery {
   std::string select;        // its columns are named r0, r1 and so on
   bool is_updating = false;  // Flink may retract its rows
-  // True if the query has state that state_ttl must not expire, such as a sum without GROUP BY.
+  // The option state_ttl expires the state of idle keys. True if the query has state that must
+  // never expire, such as a sum without GROUP BY.
   bool has_lasting_state = false;
   bool has_session = false;
   Time window_delay = 0;  // the total time by which the query's windows can delay a row

@@ -20,8 +20,9 @@ struct FunctionText {
   std::string result;
 };
 
-// Extracts all Python functions from the script. Each is replaced by a placeholder of the same
-// length, so that error positions stay correct. Throws if a statement is malformed.
+// Extracts the CREATE FUNCTION statements for Python, which DuckDB cannot parse. Each is replaced
+// by a placeholder of the same length, so that error positions stay correct. Throws if a statement
+// is malformed.
 [[nodiscard]] std::deque<FunctionText> take_functions(std::string_view name, std::string& script);
 [[nodiscard]] bool is_placeholder(const duckdb::SQLStatement& statement);
 
@@ -34,11 +35,12 @@ void mark_materialized_views(std::string& script);
 // its length, to preserve error positions. Throws unless a column and ON follow the AS OF.
 void mark_temporal_joins(std::string& script);
 
-// Adds the function to the catalogue. `outside` runs it, and must outlive the database.
+// Makes a Python function callable from SQL. Its calls are passed to `outside`, which must outlive
+// the database.
 void create_function(duckdb::Connection& connection, FunctionText text, Outside& outside);
-// Adds the SQL function get_key() to the catalogue. `outside` performs its lookups.
+// Registers the SQL function get_key(name), which reads a key of the cluster through `outside`.
 void add_lookups(duckdb::Connection& connection, Outside& outside);
-// Returns true for a call of a Python function or of get_key().
+// Returns true for a call that DuckDB does not evaluate itself: a Python function or get_key().
 [[nodiscard]] bool runs_outside(const duckdb::BoundFunctionExpression& call);
 
 }  // namespace quorate::stream::kernel

@@ -71,7 +71,8 @@ std::string describe_type(const duckdb::LogicalType& type) {
   return "[\"" + duckdb::LogicalType(type.id()).ToString() + "\"]";
 }
 
-// Appends the null markers of these rows, and returns the positions of the non-NULL values.
+// Encodes which of these rows are NULL: the byte 0 if none is, or else the byte 1 followed by one
+// byte per row (0 for NULL). Returns the positions of the non-NULL values.
 Positions write_nulls(const duckdb::UnifiedVectorFormat& format, const Positions& rows,
                       std::string& out) {
   Positions valid;
@@ -123,8 +124,8 @@ void write_column(const duckdb::RecursiveUnifiedVectorFormat& column, const Posi
   }
 }
 
-// ColumnReader fills a vector from the response of a child process. That input is untrusted, so all
-// lengths are checked.
+// ColumnReader decodes the results of a user's Python function, which runs in a child process, into
+// a DuckDB vector. That input is untrusted, so all lengths are checked.
 class ColumnReader {
  public:
   explicit ColumnReader(std::string_view bytes) : rest_(bytes) {}
@@ -215,7 +216,8 @@ void call_python(const Outside::Call& call, duckdb::DataChunk& input, duckdb::Ve
   ColumnReader(value_or_throw(call(arguments))).read(result, rows);
 }
 
-// Implements get_key() for a batch, with one request per keyspace and without duplicate keys.
+// Implements the SQL function get_key(), which looks up a key in the cluster. For a batch of rows,
+// it sends one request per keyspace, without duplicate keys.
 void get_keys(Outside& outside, duckdb::DataChunk& input, duckdb::Vector& result) {
   std::map<std::string, std::map<std::string, Positions>> wanted;
   for (duckdb::idx_t row = 0; row < input.size(); ++row) {

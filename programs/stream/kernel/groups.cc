@@ -164,12 +164,12 @@ struct Groups::Saved {
   Tables tables;
   std::vector<std::shared_ptr<Changes>> changes = {};  // not yet merged into `tables`
 
-  // Merges each element of `changes` into `tables`, and serializes the snapshot that the element's
-  // checkpoint has requested.
+  // Each checkpoint adds the groups that changed since the previous one to `changes`. This merges
+  // them into `tables`, and serializes the full or incremental snapshot for each checkpoint.
   void merge_changes();
   void absorb(Tables& fresh);
-  // Collects all groups in the hash tables of `tables`: those in `changes`, those that were moved
-  // to columnar form (StateTable::exported()), and those in `fresh`.
+  // Brings all groups together in the hash tables of `tables`. The groups may be in `changes`, in
+  // columnar form (StateTable::exported()), or in `fresh`, the changes since the last checkpoint.
   void gather(Tables& fresh);
 };
 

@@ -30,8 +30,8 @@ struct Window {
   // share.
   Time slide = 0;
   size_t column = 0;
-  // A row's window (or pane) starts at the value in `column` minus `offset`. The offset equals
-  // `size` if that column is window_end, and 0 for any other column.
+  // Subtract `offset` from the value in `column` to get the start of the row's window (or pane).
+  // The offset is `size` if the column holds the window's end (window_end), and 0 otherwise.
   Time offset = 0;
   // If true, `column` is ignored, and all rows that arrive between two advances of the watermark
   // form one window. This is used after a session operator, which emits all rows of a session
@@ -91,21 +91,22 @@ struct Node {
   // bound. Such a join must compare every left row with every right row.
   bool compares_all_pairs = false;
   // If true, a join holds each left row back until the watermark is `delay` past the row's event
-  // time.
+  // time, when all its matches have arrived. ASOF joins and outer interval joins need this.
   bool left_waits = false;
   bool is_interval = false;  // an interval join, which drops late rows
   bool counts_late = true;   // false if another node already counts the same late rows
   Time delay = 0;            // how far the output watermark lags behind that of the inputs
-  // True if the order of rows matters, because the sink keeps only the last row for each key. A
-  // kSession operator then emits sessions in the order of their end times. A kLookup runs
-  // `in_order` instead of `query`. A kUnique after a UNION ALL buffers a window's rows until that
-  // window has closed on all inputs.
+  // True if the order of rows matters, because the sink keeps only the last row for each key.
+  // Sessions (kSession) are then emitted in the order of their end times. A table join (kLookup)
+  // runs `in_order` instead of `query`. A duplicate key check (kUnique) after a UNION ALL buffers a
+  // window's rows until that window has closed on all inputs.
   bool is_ordered = false;
   // kLookup: a variant of `query` that emits rows in input order. Each input row must carry its row
   // number in an extra last column, by which the query sorts.
   std::shared_ptr<Query> in_order;
-  // An ASOF join that discards old rows must keep the newest row of each key in its right input.
-  // This query finds those rows. It reads the right input after `map` has appended the join keys.
+  // An ASOF join that discards old rows must keep the newest right row of each key, because future
+  // left rows can still match it. This query finds those rows. It reads the right input after `map`
+  // has appended the join keys.
   std::shared_ptr<Query> newest;
   // For an ASOF join with a changelog table: a query that turns the stored changes into row
   // versions, at most one for each key and time. It expects the row number as an extra last column.
@@ -116,8 +117,8 @@ struct Node {
   // If is_updating is true, output rows have an extra BOOLEAN column. A row with TRUE in that
   // column retracts an earlier equal row.
   bool is_updating = false;
-  // The encodings of stored rows, normally one per input. For kTotals, the two entries are the
-  // encodings of its results and of its aggregate states.
+  // The encodings of the rows in the operator's state, normally one per input. An aggregation
+  // without a window (kTotals) has two: one for its results and one for its aggregate states.
   std::vector<RowFormat> formats;
   RowFormat result;
   std::vector<Time> ttls;    // per input: idle time after which a key expires; 0: never
@@ -125,11 +126,12 @@ struct Node {
   // True if the operator has no grouping key, as in an aggregate without GROUP BY. The operator may
   // then emit a row even without input.
   bool is_one_group = false;
-  // kTotals: if true, a new result row overwrites the row with the same key (an upsert), so no
-  // retraction is emitted.
+  // For an aggregation without a window (kTotals): if true, a new result row overwrites the row
+  // with the same key (an upsert), so no retraction is emitted.
   bool gives_upserts = false;
-  // kPartitions: the index of the result column that holds the hash of the grouping key. Unset if
-  // the operator has no such key.
+  // The next three fields are for kPartitions, which reruns a query for each key whose rows have
+  // changed. `result_key` is the index of the result column that holds the hash of that key. It is
+  // unset if the operator has no key.
   std::optional<size_t> result_key;
   // kPartitions: store only the result and not the input. That is enough if a row that has dropped
   // out of the result can never return, as in a top-n over append-only input.
@@ -138,8 +140,8 @@ struct Node {
   // aggregate is a count or an exact sum. adjust_sums() can then update the result from the changed
   // rows alone.
   std::vector<size_t> sums;
-  // kUpdatingJoin: for each side, whether its changed rows can be joined on their own, without the
-  // other rows of their key (see Planner::is_linear()).
+  // kUpdatingJoin normally reruns the join over all rows of a changed key. This says for each side
+  // whether joining only its changed rows is enough, as in an inner join (Planner::is_linear()).
   std::array<bool, 2> is_linear = {};
   Memory memory;        // kOver: the earlier rows to keep
   uint64_t offset = 0;  // kLimit: OFFSET; the next field is LIMIT

@@ -237,8 +237,8 @@ std::optional<Planner::Flow> Planner::choose(LogicalOperator& clause) {
                   [&](LogicalOperator* one) { return is_aggregate || !apart(*one); })) {
     return std::nullopt;
   }
-  // The clause cannot share a DuckDB query with its inputs. Turn each input into a query node, and
-  // then try again to give the clause a streaming node.
+  // The clause cannot share a DuckDB query with its inputs. Run each input as a DuckDB query of its
+  // own, and then try again to implement the clause as a streaming operator over their results.
   for (LogicalOperator* const input : open) {
     flows_[input] = close(*input);
   }
@@ -327,7 +327,7 @@ Planner::Flow Planner::source(duckdb::LogicalGet& scan, bool as_versions) {
   Expressions columns;
   for (size_t i = 0; i < flow.columns.size(); ++i) {
     const auto& index = scan.GetColumnIndex(flow.columns[i]);
-    // For count(*), DuckDB scans a virtual column whose value does not matter. Supply NULL.
+    // count(*) needs no column, so DuckDB scans a placeholder ("virtual") column. Supply NULL.
     if (index.IsVirtualColumn()) {
       columns.push_back(constant(duckdb::Value(flow.types[i])));
       continue;
@@ -353,8 +353,8 @@ Planner::Flow Planner::source(duckdb::LogicalGet& scan, bool as_versions) {
     flow.node = map(source, {}, std::move(columns), "columns");
     return flow;
   }
-  // A changing table goes through an upsert node, which also needs the key columns and the deletion
-  // flag, even if the query does not use them.
+  // Rows of this table replace or delete earlier rows with the same key. The upsert node for that
+  // needs the key columns and the deletion flag, even if the query does not use them.
   Flow rows = flow;
   for (size_t column = 0; column + 1 < table.columns.size(); ++column) {
     if (std::count(table.key.begin(), table.key.end(), table.columns[column].name) > 0) {
@@ -473,8 +473,8 @@ std::optional<Planner::Flow> Planner::panes(duckdb::LogicalUnnest& clause, Flow&
   if (!time || !time->names_window()) {
     return std::nullopt;
   }
-  // A row can be tagged with the pane of only one hop(). If the input rows are still tagged by an
-  // earlier hop(), first copy them into the windows of that hop().
+  // hop() normally only tags a row with its time slice (pane), instead of copying it into each
+  // window. A row can have only one tag, so first make the copies for an earlier hop().
   expand(input);
   Flow flow{0, clause.GetColumnBindings(), clause.types};
   time->window = flow.columns.back().ToString();
@@ -590,7 +590,8 @@ void Planner::expand_unless_named(const Expressions& computed,
 size_t Planner::map(size_t input, Expressions conditions, Expressions columns, std::string text) {
   std::string signature =
       "map " + std::to_string(input) + " if " + list_of(conditions) + " then " + list_of(columns);
-  // Add the types, because constants of different types can have the same text.
+  // Nodes with equal signatures are shared. Add the types, because constants of different types can
+  // have the same text.
   for (const auto& column : columns) {
     signature += " " + column->GetReturnType().ToString();
   }
@@ -668,8 +669,8 @@ size_t Planner::Flow::add(const duckdb::ColumnBinding& column, const duckdb::Log
 namespace {
 
 // Returns true if the state of the function can be serialized and merged. Other functions need all
-// rows, and are left to a query node. last() is excluded because merging its states keeps the first
-// value.
+// rows, so the rows are buffered and aggregated by an ordinary DuckDB query. last() is excluded
+// because merging its states keeps the first value.
 bool is_mergeable(const duckdb::BoundAggregateExpression& call) {
   const auto& function = call.Function();
   return !call.GetOrderBys() && function.GetName() != "last" &&
@@ -695,7 +696,8 @@ std::optional<Planner::Flow> Planner::aggregate(duckdb::LogicalAggregate& clause
   node.kind = Node::Kind::kAggregate;
   node.aggregation = aggregation;
   node.windows.emplace_back();
-  // The loop below overwrites this if the GROUP BY has a tumbling or sliding window.
+  // `is_whole`: the GROUP BY has a window bound, so each group completes at one watermark. The loop
+  // below overwrites this for a tumbling or sliding window.
   node.windows[0].is_whole = times_.close_together(clause.groups);
   for (const auto& group : clause.groups) {
     if (const auto time = window_of(*group)) {
@@ -890,8 +892,8 @@ void Planner::note_greatest(const duckdb::LogicalComparisonJoin& join,
   }
 }
 
-// Returns true if the column `value` is the result of a windowed count(), and the column `greatest`
-// is max(value) for each window.
+// A helper of find_greatest(). Returns true if the column `value` is the result of a windowed
+// count(), and the column `greatest` is max(value) for each window.
 bool Planner::is_maximum(const Origin& greatest, const Origin& value) const {
   const Node& top = nodes_[greatest.node];
   const Node& counts = nodes_[value.node];
@@ -905,7 +907,7 @@ bool Planner::is_maximum(const Origin& greatest, const Origin& value) const {
     return aggregation.functions[number]->Function().GetName().GetIdentifierName();
   };
   const auto window = origin_of(top.inputs[0], top.windows[0].column);
-  // Only counts qualify, because greatest_rows() needs a BIGINT that is never NULL.
+  // Only count() qualifies: greatest_rows(), which drops the smaller rows, needs a non-NULL BIGINT.
   return one.is_one_group && one.functions.size() == 1 && greatest.column == 1 &&
          name(one, 0) == "max" && !one.functions[0]->GetFilter() &&
          origin_of(top.inputs[0], 1) == value && window && window->node == value.node &&
@@ -982,7 +984,8 @@ size_t Planner::uses_of(size_t node) const {
   return uses;
 }
 
-// The next functions analyze subplans and turn them into query nodes.
+// The next functions turn subplans into query nodes. A query node buffers its input, and runs an
+// ordinary DuckDB query over each window, or over the whole input at its end.
 namespace {
 
 // Returns the ORDER BY that determines the row order of this clause, or null.
@@ -1213,7 +1216,8 @@ void Planner::add_scans(const duckdb::LogicalOperator& clause,
   }
   Flow& flow = found->second;
   expand(flow);
-  // The scan needs a table index that is larger than any that DuckDB has assigned.
+  // Replace the streaming input by a scan of buffered rows. DuckDB identifies each scan in a plan
+  // by a table index, so choose one above all that DuckDB has assigned.
   draft.scans.emplace_back(1'000'000 + draft.scans.size());
   draft.inputs.push_back(flow);
   copy = duckdb::make_uniq<duckdb::LogicalColumnDataGet>(
@@ -1244,7 +1248,9 @@ std::shared_ptr<Query> Planner::query_of(Draft draft, Expressions columns) const
 void Planner::decorrelate(duckdb::LogicalComparisonJoin& join) {
   duckdb::LogicalOperator& left = *join.children[0];
   if (!is_null_safe(join) || join.delim_flipped) {
-    throw Obstacle{"this correlated subquery needs all rows. Write NOT EXISTS, or a join"};
+    throw Obstacle{
+        "this correlated subquery needs all rows of its input at once. Rewrite it with NOT "
+        "EXISTS or a join"};
   }
   cut(left);
   if (!flows_.contains(&left)) {
@@ -1258,9 +1264,10 @@ void Planner::decorrelate(duckdb::LogicalComparisonJoin& join) {
   join.duplicate_eliminated_columns.clear();
 }
 
-// Replaces each place where the subquery reads the outer query's values (LOGICAL_DELIM_GET) by a
-// stream of those values. They are deduplicated unless `may_repeat` is true, which means that only
-// the existence of a result row matters, as in EXISTS.
+// A correlated subquery is computed for all values of the outer columns at once. Replaces each
+// place where the subquery reads the outer query's values (LOGICAL_DELIM_GET) by a stream of those
+// values. They are deduplicated unless `may_repeat` is true, which means that only the existence of
+// a result row matters, as in EXISTS.
 void Planner::feed_subquery(duckdb::unique_ptr<duckdb::LogicalOperator>& clause,
                             const duckdb::LogicalComparisonJoin& join, bool may_repeat) {
   using enum duckdb::LogicalOperatorType;

@@ -76,11 +76,12 @@ void refuse_row_ids(const duckdb::LogicalOperator& clause,
 // table: the time when the change takes effect, and whether it is a deletion.
 [[nodiscard]] inline duckdb::ColumnBinding version_time() { return own_column(1'000'000); }
 [[nodiscard]] inline duckdb::ColumnBinding version_deletes() { return own_column(1'000'001); }
-// The column with the time until which a row version is valid. In the output of periods(), this
-// column takes the place of version_deletes().
+// Each change of a temporal join's right table starts a new version of a row. This column has the
+// time until which that version is valid. In the output of periods(), it takes the place of
+// version_deletes().
 [[nodiscard]] inline duckdb::ColumnBinding version_end() { return own_column(1'000'002); }
-// An ASOF join that was written as FOR SYSTEM_TIME AS OF is recognized by this alias on the time
-// column of its right table.
+// A join with FOR SYSTEM_TIME AS OF is rewritten as an ASOF join. This alias on the time column of
+// its right table distinguishes it from an ASOF join that the user wrote.
 inline constexpr const char* kSystemTime = "$system_time";
 
 // Obstacle: thrown if a query cannot emit rows before its input ends. The text says why, and how to
@@ -118,7 +119,7 @@ class Planner {
     Time state_ttl = 0;
     bool is_live = false;
   };
-  // REQUIRES: run() has returned.
+  // Returns the properties of the planned query's result. REQUIRES: run() has returned.
   [[nodiscard]] const Inherited& inherited() const { return inherited_; }
 
  private:
@@ -128,7 +129,8 @@ class Planner {
   struct Flow {
     // Returns the index of the column, after adding it if it is missing.
     size_t add(const duckdb::ColumnBinding& column, const duckdb::LogicalType& type);
-    // Returns true if the last column is the retraction flag.
+    // Returns true if the node may retract rows that it has emitted. Its last column is then a flag
+    // that marks the retractions.
     [[nodiscard]] bool is_updating() const { return columns.back() == own_column(0); }
 
     size_t node = 0;
@@ -173,14 +175,14 @@ class Planner {
   std::optional<Flow> panes(duckdb::LogicalUnnest& clause, Flow& input);
   std::optional<Flow> unite(duckdb::LogicalSetOperation& clause);
   size_t add_union(const std::vector<size_t>& inputs);
-  // Adds a node that copies each row into every sliding window that contains the row. Upstream of
-  // this node, each row exists once, and its window columns identify a pane: a time slice as long
-  // as the window's slide. Does nothing if no column of the flow identifies a pane.
+  // Sliding windows overlap. To save work, a row is at first assigned only to a pane: a time slice
+  // as long as the window's slide. This adds the node that copies each row into every window that
+  // contains it. Does nothing if no column of the flow identifies a pane.
   void expand(Flow& flow);
-  // Calls expand() on the input of a clause, to copy each row into its sliding windows. The call is
-  // postponed if the clause passes a window column through and computes nothing from any window
-  // column. `computed` are the expressions that the clause evaluates, and `handed_on` are the
-  // columns that the clause passes through.
+  // Calls expand() on the input of a clause, unless that can wait; expanding multiplies the rows,
+  // so later is cheaper. It can wait if the clause passes a window column through and computes
+  // nothing from any window column. `computed` are the expressions that the clause evaluates, and
+  // `handed_on` are the columns that it passes through.
   void expand_unless_named(const Expressions& computed,
                            const duckdb::vector<duckdb::ColumnBinding>& handed_on, Flow& input);
   // Marks the flow's timestamp columns as unusable as event time. Call this for a flow whose rows
@@ -200,8 +202,8 @@ class Planner {
 
   // ---- Queries over windows
 
-  // Returns the inputs of a clause, which are usually its children. If a child is planned together
-  // with the clause, such as the ORDER BY below a LIMIT, that child's input is returned.
+  // Returns the inputs of a clause, which are usually its children. Some clauses are planned
+  // together with a child: for a LIMIT above an ORDER BY, the result is the input of the ORDER BY.
   [[nodiscard]] std::vector<duckdb::LogicalOperator*> inputs_of(
       duckdb::LogicalOperator& clause) const;
   // Returns true if the clause (a node of DuckDB's plan) reads no stream and does not depend on
@@ -211,7 +213,8 @@ class Planner {
                               std::vector<duckdb::TableIndex> ctes = {},
                               bool is_correlated = false) const;
   [[nodiscard]] bool is_live(const duckdb::LogicalOperator& clause) const;
-  // Returns the outputs of the nearest streaming nodes at or below the clause.
+  // Not every clause gets a streaming node of its own. Descends from `clause` to the first node on
+  // each branch, and returns the outputs of those nodes.
   [[nodiscard]] std::vector<Flow*> flows_below(const duckdb::LogicalOperator& clause);
   [[nodiscard]] std::optional<Apart> apart(duckdb::LogicalOperator& clause);
   [[nodiscard]] std::optional<Apart> apart_by(const TimeColumn& window,

@@ -197,8 +197,9 @@ Planner::Flow Planner::lookup(duckdb::LogicalOperator& clause, const std::string
   return flow;
 }
 
-// Returns a variant of a lookup's query that keeps the order of the stream's rows, by sorting on an
-// extra column with the row number. Otherwise DuckDB may return them in the other table's order.
+// A lookup joins a stream with a table. Returns a variant of its query that keeps the order of the
+// stream's rows, by sorting on an extra column with the row number. Otherwise DuckDB may return
+// them in the other table's order.
 std::shared_ptr<Query> Planner::lookup_in_order(duckdb::LogicalOperator& clause) {
   Flow& input = *flows_below(clause)[0];
   const Flow before = input;
@@ -695,9 +696,10 @@ ExpressionList common_groups(const duckdb::LogicalAggregate& clause) {
   return keys;
 }
 
-// Returns the result columns of the aggregates if all of them can be updated incrementally, and an
-// empty list if not. Only counts and exact sums qualify. An incremental update reuses the stored
-// group key, so the key must not have a type in which equal values can differ, as 0.0 and -0.0 do.
+// Counts and exact sums can be updated by adding or subtracting the changed rows. Returns the
+// result columns of the aggregates if all are of this kind, and an empty list if not. Such an
+// update reuses the stored GROUP BY key, so the key must not have a type in which equal values can
+// differ, as 0.0 and -0.0 do.
 std::vector<size_t> adjustable_sums(const duckdb::LogicalAggregate& clause) {
   const auto is_plain = [](const auto& key) {
     const duckdb::PhysicalType type = key->GetReturnType().InternalType();
@@ -804,7 +806,8 @@ void add_filter(duckdb::unique_ptr<duckdb::LogicalOperator>& plan,
   plan = std::move(filter);
 }
 
-// Makes the clause output the hash column of its input too, and returns that column.
+// Each input row carries the hash of its key (see add_keyed_input()). Makes the clause pass that
+// hash on to its result rows, and returns the result column.
 duckdb::ColumnBinding hand_on_hash(duckdb::LogicalOperator& clause) {
   auto hash = duckdb::make_uniq<duckdb::BoundColumnRefExpression>(duckdb::LogicalType::UBIGINT,
                                                                   hash_column(0));
@@ -887,8 +890,8 @@ Planner::Flow Planner::update(duckdb::LogicalOperator& clause) {
     case ClauseType::LOGICAL_DISTINCT:
       return partitions(clause, copy_of(clause.Cast<duckdb::LogicalDistinct>().distinct_targets));
     case ClauseType::LOGICAL_LIMIT: return partitions(clause, {});
-    // Only a volatile projection or filter, such as one that calls now(), gets here. Its output is
-    // stored, because a retraction must repeat the emitted row, which cannot be recomputed.
+    // A projection or filter gets here only if it is volatile, as with now(). Its output is stored:
+    // a retraction must repeat the emitted row exactly, and recomputing could give another row.
     case ClauseType::LOGICAL_PROJECTION:
     case ClauseType::LOGICAL_FILTER: return partitions(clause, names_of(*inputs[0]));
     case ClauseType::LOGICAL_UNION:
@@ -910,7 +913,7 @@ Planner::Flow Planner::update(duckdb::LogicalOperator& clause) {
 }
 
 // Makes `clause` an input of `node`, which stores rows by the hash of `keys`. A projection appends
-// that hash to each row. The entry of flows_ for the clause then describes these extended rows.
+// that hash to each row. The description of the clause's output in flows_ gets the hash column too.
 void Planner::add_keyed_input(duckdb::LogicalOperator& clause, const Expressions& keys,
                               Node& node) {
   Flow& input = flows_.at(&clause);
@@ -923,8 +926,9 @@ void Planner::add_keyed_input(duckdb::LogicalOperator& clause, const Expressions
   Expressions columns = columns_of(as_updating(input));
   columns.back() = is_updating ? std::move(columns.back()) : constant(duckdb::Value(false));
   columns.insert(columns.end() - 1, hash_of(std::move(values)));
-  // The outer values that feed a correlated subquery must never expire. If an expired value arrived
-  // again, the subquery would emit its rows for that value a second time.
+  // DuckDB feeds a correlated subquery with the distinct values of the outer query (DELIM_GET).
+  // These must never expire: if an expired value arrived again, the subquery would emit its rows
+  // for that value a second time.
   const bool may_expire = !is_updating && clause.type != ClauseType::LOGICAL_DELIM_GET;
   node.ttls.push_back(may_expire ? ttl_of(input.node) : 0);
   input.node = map(input.node, {}, std::move(columns), "hash of the key");
@@ -1032,8 +1036,8 @@ Planner::Flow Planner::partitions(duckdb::LogicalOperator& clause, const Express
   Node node;
   node.kind = Node::Kind::kPartitions;
   node.text = title_of(clause, *inputs[0]);
-  // With append-only input, a row that has dropped out of a top-n or DISTINCT cannot return, so
-  // only the result has to be stored.
+  // If input rows are never retracted, a row that a top-n or DISTINCT has eliminated can never
+  // enter the result again. The operator then stores only its result, not all input rows.
   node.keeps_result_only = only_grows && (rank_max || is_distinct || is_top);
   node.is_updating =
       !(only_grows && is_distinct) || clause.Cast<duckdb::LogicalDistinct>().order_by;
@@ -1165,8 +1169,8 @@ std::optional<Planner::Flow> Planner::over(duckdb::LogicalOperator& clause) {
   const TimeColumn time = *times_.of(*column);
   node.windows = {{.column = input.add(*column, duckdb::LogicalType::TIMESTAMP)}};
   node.delay = time.kind == TimeColumn::Kind::kBegin ? time.size : 0;
-  // This extra column holds a row number, which is negative if the operator has already emitted the
-  // row. The window function needs such rows as input, but the filter below drops them afterwards.
+  // A window function such as lag() also needs rows that were already emitted. This extra column
+  // holds a row number, which is negative for those rows, so that the filter below can drop them.
   const duckdb::ColumnBinding position = own_column(2);
   input.add(position, duckdb::LogicalType::BIGINT);
 

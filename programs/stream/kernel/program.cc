@@ -251,7 +251,8 @@ std::vector<Rows> Query::make_inputs() const {
 
 namespace {
 
-// Replaces the placeholder scans of the plan by scans of `inputs`.
+// A query is planned once, with placeholders for its input tables, and then run on different rows.
+// Replaces the placeholders by scans of `inputs`.
 void connect(duckdb::unique_ptr<duckdb::LogicalOperator>& plan, const Query::Body& body,
              const std::vector<const Rows*>& inputs) {
   for (auto& child : plan->children) {

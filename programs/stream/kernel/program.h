@@ -60,7 +60,7 @@ class Query {
   explicit Query(std::unique_ptr<Body> body);
   ~Query();
 
-  // Returns an empty collection for each input, in order.
+  // Returns an empty row buffer for each input of the query. Fill them and pass them to run().
   [[nodiscard]] std::vector<Rows> make_inputs() const;
   [[nodiscard]] Status run(const std::vector<const Rows*>& inputs, const Visit& visit) const;
 
@@ -71,8 +71,9 @@ class Query {
 // Calls `visit` with the batch plus two appended columns, which hold the window bounds `begin` and
 // `end`.
 [[nodiscard]] Status with_window(Batch& batch, Time begin, Time end, const Visit& visit);
-// Updates `greatest`, the running maximum of the BIGINT column `column`, with this batch. Then
-// calls `visit` with the rows whose value in that column equals `greatest`.
+// A pre-filter for queries that want only the groups with the highest count. Updates `greatest`,
+// the running maximum of the BIGINT column `column`, with this batch. Then calls `visit` with the
+// rows whose value in that column equals `greatest`.
 [[nodiscard]] Status greatest_rows(Batch& batch, size_t column, int64_t& greatest,
                                    const Visit& visit);
 // Calls `visit` with the batch minus its last two columns, which are the window's start and end.

@@ -22,7 +22,8 @@ namespace quorate::stream::kernel {
   return duckdb::make_uniq<duckdb::BoundConstantExpression>(std::move(value));
 }
 
-// Makes now() and similar functions read the clock whenever rows are processed.
+// Makes now() and similar functions read the clock whenever rows are processed. DuckDB would
+// otherwise replace them by a constant when it plans the query.
 void let_the_clock_run(duckdb::Connection& connection);
 // Appends the non-deterministic expressions of the plan, such as now() and random(), to `found`.
 void find_unrepeatable(const duckdb::LogicalOperator& clause, std::vector<std::string>& found);

@@ -74,7 +74,8 @@ bool is_mark_of(const duckdb::LogicalComparisonJoin& join, const duckdb::Express
              join.mark_index;
 }
 
-// Moves the condition into a join at or below `clause`. Returns false if no join can take it.
+// Pushes a filter condition down into a join at or below the plan operator `clause`. Returns false
+// if no join can take it.
 bool move_into(Clause& clause, Condition& condition) {
   const bool is_product = clause->type == duckdb::LogicalOperatorType::LOGICAL_CROSS_PRODUCT;
   if (clause->type == duckdb::LogicalOperatorType::LOGICAL_DELIM_JOIN) {
@@ -107,7 +108,8 @@ bool move_into(Clause& clause, Condition& condition) {
              join_of_type(*clause, duckdb::JoinType::LEFT) == nullptr) {
     return false;
   }
-  // For MARK, SEMI and LEFT joins, a condition can only be pushed into the left side.
+  // For LEFT, SEMI and MARK joins (DuckDB's form of IN and EXISTS subqueries), a condition can only
+  // be pushed into the left side.
   return provides(*clause->children[0], *condition) && move_into(clause->children[0], condition);
 }
 
@@ -164,8 +166,8 @@ int rating_of(const duckdb::Expression& condition) {
 struct JoinTree {
   std::vector<Clause*> inputs;
   std::vector<Condition> conditions;
-  // The score of the current join order: the sum of each join's best rating_of(). A cross product
-  // adds 0.
+  // The score of the current join order; higher is better. Each join adds 2 if it has an equality
+  // condition, 1 if it has only other conditions, and 0 if it is a cross product.
   int rating = 0;
 
   void add(Clause& clause) {
@@ -184,8 +186,8 @@ struct JoinTree {
     rating += best;
   }
 
-  // Scores `next` as the input to join after those in `joined`. The score is the highest
-  // rating_of() of any condition that connects `next` to those inputs.
+  // Scores `next` as the input to join after those in `joined`. The score is 2 if an equality
+  // connects `next` to those inputs, 1 if only another condition does, and 0 for a cross product.
   [[nodiscard]] int rate(const std::vector<Clause*>& joined, Clause* next) const {
     int best = 0;
     for (const Condition& condition : conditions) {

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Functions that normalize a query's logical plan, so that the stream planner has fewer cases to
-// handle. DuckDB's optimizer has similar rules, but with an unwanted side effect: they push filters
-// into stream scans and through the window macros.
+// handle. DuckDB's optimizer has similar rules, but they cannot be used: they would also push
+// filters into stream scans and through the SQL macros that define time windows.
 #pragma once
 
 #include "programs/stream/kernel/duckdb.h"

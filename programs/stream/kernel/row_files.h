@@ -27,7 +27,7 @@ struct RowFiles {
   std::string options = "FORMAT parquet";  // options of DuckDB's COPY
 };
 
-// Implements Engine::write_files().
+// Writes the batches that `rows` produces to `files`. Implements Engine::write_files().
 [[nodiscard]] Status copy_rows(duckdb::DuckDB& database, const RowFiles& files,
                                const Produce& rows);
 

@@ -25,7 +25,7 @@ std::string_view text_at(const duckdb::UnifiedVectorFormat& format, size_t index
   return {text.GetData(), text.GetSize()};
 }
 
-// Returns 0 for variable-size types.
+// Returns the size of one value of `vector` in bytes, or 0 for a variable-size type.
 size_t fixed_size_of(const duckdb::Vector& vector) {
   const duckdb::PhysicalType type = vector.GetType().InternalType();
   return duckdb::TypeIsConstantSize(type) ? duckdb::GetTypeIdSize(type) : 0;
@@ -237,6 +237,7 @@ Result<std::string> adjust_sums(const RowFormat& format, const std::vector<size_
   if (change.before.size() != 1 || change.added.size() > 1 || change.removed.size() > 1) {
     return result;
   }
+  // Each new sum is the old sum, plus that of the added rows, minus that of the removed rows.
   // `adjust` expects a batch of exactly three rows: before, added and removed. If `added` or
   // `removed` is empty, the row `before` fills its position, and `adjust` ignores the sums in that
   // filler row.

@@ -42,7 +42,7 @@ struct SumChange {
 // Returns the group's new result row: before + added - removed. `sums` lists the columns with
 // counts or exact sums; all others are keys. Returns "" if the caller must recompute the group from
 // its rows. That happens in three cases: the inputs have different keys, a sum overflows, or a sum
-// may have become NULL.
+// may have become NULL (as it does when its last non-NULL value is removed).
 [[nodiscard]] Result<std::string> adjust_sums(const RowFormat& format,
                                               const std::vector<size_t>& sums,
                                               const SumChange& change);

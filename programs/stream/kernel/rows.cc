@@ -56,8 +56,8 @@ void write_removals(const std::vector<std::vector<uint64_t>>& removals, Writer& 
   }
 }
 
-// Replays one Rows::remove() call that a snapshot has recorded. `numbers` has one element per row.
-// Reads the positions of the removed rows, and erases the elements at those positions.
+// Replays one Rows::remove() call from an incremental snapshot. `numbers` lists the restored rows
+// that still exist. Reads the positions of the removed rows, and erases them from `numbers`.
 void apply_removal(Reader& reader, std::vector<uint64_t>& numbers) {
   uint64_t place = 0;
   for (uint64_t left = reader.count(1); left > 0; --left) {
@@ -111,7 +111,8 @@ void Rows::clear() {
 
 Status Rows::remove(const Pick& pick, Rows& removed) {
   auto rest = std::make_unique<ColumnDataCollection>(*context_, rows_->Types());
-  // Indexes of removed rows that an earlier snapshot contains. The next snapshot must record them.
+  // Snapshots are incremental, so the next one must record the removal of rows that were already
+  // saved. These are the indexes of those rows.
   std::vector<uint64_t> known;
   uint64_t first = 0;
   RETURN_IF_ERROR(each([&](Batch& batch) {
@@ -142,7 +143,7 @@ Status Rows::remove(const Pick& pick, Rows& removed) {
   return Status::success();
 }
 
-// The new rows are copied here, so that another thread can serialize them later.
+// Copies the rows that the snapshot must contain, so that another thread can serialize them later.
 Result<Snapshot> Rows::snapshot(Scope scope) {
   const bool is_whole = scope == Scope::kAll || is_new_;
   const uint64_t first = is_whole ? 0 : saved_;

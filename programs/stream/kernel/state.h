@@ -81,8 +81,8 @@ class Rows {
   std::unique_ptr<duckdb::ColumnDataCollection> rows_;
   bool is_new_ = true;  // no snapshot since construction or clear()
   uint64_t saved_ = 0;  // number of leading rows that earlier snapshots contain
-  // The removals that the next snapshot must record, with one list per call of remove(). A list has
-  // the ascending indexes of the removed rows that an earlier snapshot contains.
+  // Snapshots are incremental, so the next one must record which of the rows saved earlier have
+  // been removed. Each call of remove() adds a list with their indexes, in ascending order.
   std::vector<std::vector<uint64_t>> removals_;
 };
 
@@ -114,8 +114,8 @@ class Groups {
   // fixed cost per partition would at least double the total time.
   static constexpr size_t kRowsToDivide = 16'384;
 
-  // `expected` estimates the number of groups. `is_shared` means that the groups will be merged
-  // into several windows.
+  // `expected` estimates the number of groups. `is_shared` is true for a time slice that several
+  // sliding windows share; if such a slice is large, it is hash-partitioned in advance for merging.
   explicit Groups(std::shared_ptr<const Aggregation> aggregation, size_t expected = 0,
                   bool is_shared = false);
   ~Groups();
@@ -124,21 +124,23 @@ class Groups {
 
   // Returns the number of groups that have received rows since the last snapshot.
   [[nodiscard]] size_t groups() const;
-  // Returns the number of entries that a merge would process. A group may be counted several times.
+  // Returns the number of entries that a merge would process. A group may be counted several times,
+  // because each snapshot starts a new hash table.
   [[nodiscard]] size_t rows() const;
   // Aggregates a batch. Its columns must be the group keys, the arguments of the aggregate
   // functions, and the results of their FILTER clauses, in this order.
   [[nodiscard]] Status push(Batch& batch);
-  // Merges a copy of the parts [first, end) of `other` into this object.
+  // Merges a copy of the hash partitions [first, end) of `other` into this object.
   [[nodiscard]] Status merge(Groups& other, size_t first = 0, size_t end = kParts);
   // Splits the groups into their hash partitions in advance. Without this call, the first merge()
-  // of a range of partitions does the splitting. It may run on another thread if no other thread
-  // uses the object meanwhile.
+  // of a range of partitions does the splitting. divide() may run on another thread if no other
+  // thread uses the object meanwhile.
   [[nodiscard]] Status divide();
-  // Each snapshot moves the updated groups out of the active hash table, and finish() must merge
-  // them back. Returns true if there are so many that finish() would be slow; see gather().
+  // A snapshot takes over the active hash table, so that another thread can serialize it, and new
+  // rows go into an empty table. finish() must merge these tables again. Returns true if that would
+  // be slow; see gather().
   [[nodiscard]] bool is_scattered() const { return moved_ >= kRowsPerStep; }
-  // Merges the groups that snapshots have moved out back into one hash table, so that finish() is
+  // Each snapshot starts a new hash table. This merges the tables in advance, so that finish() is
   // fast. It may run on another thread if no other thread uses the object meanwhile.
   [[nodiscard]] Status gather();
   // Visits the final rows: the keys of each group, followed by its aggregate values.
@@ -168,7 +170,7 @@ class Groups {
   struct Changes;
   struct Saved;
   [[nodiscard]] Tables make_tables() const;
-  // Merges everything into the main table and returns it. REQUIRES: saved_->mutex is held.
+  // Merges all hash tables into the main table and returns it. REQUIRES: saved_->mutex is held.
   StateTable& complete(const Select& select);
   [[nodiscard]] static std::string to_bytes(const Tables& tables, bool is_whole);
 

@@ -25,7 +25,8 @@ duckdb::unique_ptr<ColumnDataCollection> make_collection(duckdb::ClientContext& 
 // with the same key may be reordered.
 class Sorter final : public duckdb::PartitionedColumnData {
  public:
-  // `parts` are the existing parts to append to. The list may be empty.
+  // `parts` are the existing hash partitions, to which the rows are appended. The list may be
+  // empty.
   Sorter(duckdb::ClientContext& client, const StateTable::Types& columns, size_t group_keys,
          StateTable::Collections parts)
       : PartitionedColumnData(duckdb::PartitionedColumnDataType::RADIX, client, columns),
@@ -101,7 +102,8 @@ void StateTable::touch(DataChunk& keys) {
 
 const StateTable::Collections& StateTable::exported() {
   export_table();
-  // Remove duplicate keys whenever the size has doubled, which keeps the amortized cost constant.
+  // Each export of the hash table adds a row for each of its keys, so a key may occur repeatedly.
+  // Merge such rows whenever the size has doubled, which keeps the amortized cost constant.
   if (exported_rows() > 2 * merged_rows_ + kBatchRowsMax) {
     merge_exported();
   }
@@ -163,8 +165,9 @@ void StateTable::absorb(StateTable& other) {
 
 void StateTable::gather() {
   if (exported_rows() > 0) {
-    // Export the hash table first, so that its newer states are merged after the older ones.
-    // Aggregates such as first() and list() depend on that order.
+    // exported_ holds older aggregate states than the hash table. Append the table's states to it
+    // first, so that all states are merged from oldest to newest. Aggregates such as first() and
+    // list() depend on that order.
     export_table();
     open(exported_rows());
     for (const auto& rows : std::exchange(exported_, {})) {
@@ -221,7 +224,8 @@ size_t StateTable::exported_rows() const {
   return count;
 }
 
-// Moves all groups to exported_ and destroys the hash table.
+// Converts the aggregate states of all groups to plain columns, which can be saved or merged.
+// Appends them to exported_, and destroys the hash table.
 void StateTable::export_table() {
   const auto table = std::move(table_);
   if (!table || table->Count() == 0) {
@@ -249,14 +253,15 @@ duckdb::unique_ptr<ColumnDataCollection> StateTable::export_states(HashTable& ta
   return std::move(parts.front());
 }
 
-// Distributes exported rows over the parts by the hash of their keys.
-// REQUIRES: the keys in `rows` are unique. Sorter may reorder duplicates, and some aggregates
-// depend on the order.
+// Appends `rows` (keys with their aggregate states) to the hash partitions in exported_. REQUIRES:
+// the keys in `rows` are unique. Sorter may reorder duplicates, and some aggregates depend on the
+// order.
 void StateTable::add_parts(const ColumnDataCollection& rows) {
   exported_ = Sorter(context_, rows.Types(), group_keys_, std::move(exported_)).sort(rows);
 }
 
-// Merges duplicate keys in exported_. REQUIRES: the hash table is empty.
+// A key has one row in exported_ for each time that it was moved out of the hash table. Merges
+// these rows into one. REQUIRES: the hash table is empty.
 void StateTable::merge_exported() {
   for (auto& rows : exported_) {
     open(rows->Count());
@@ -266,7 +271,8 @@ void StateTable::merge_exported() {
   merged_rows_ = exported_rows();
 }
 
-// Merges the exported aggregate states in `rows` into the hash table.
+// Merges `rows` into the hash table. They hold keys and aggregate states as plain columns, the form
+// that export_table() produces.
 void StateTable::combine(const ColumnDataCollection& rows) {
   open(std::max<size_t>(rows.Count(), expected_));
   for (DataChunk& chunk : rows.Chunks()) {
@@ -298,9 +304,9 @@ void StateTable::combine(DataChunk& rows) {
   }
 }
 
-// Merges the exported states of one aggregate into the states that `targets` points to. DuckDB's
-// AggregateStateSpilling::ImportStates() is not used, because it first converts the states to rows.
-// That takes twice as long and consumes the input.
+// Merges the states of one aggregate, given as a plain column (`exported`), into the states that
+// `targets` points to. DuckDB's AggregateStateSpilling::ImportStates() is not used, because it
+// first converts the states to rows. That takes twice as long and consumes the input.
 void StateTable::combine_states(const duckdb::AggregateObject& function,
                                 const duckdb::AggregateStateLayout& layout, const Vector& exported,
                                 size_t count, Vector& targets) {

@@ -38,8 +38,8 @@ class StateTable {
   // Creates the groups for these keys without aggregating a row.
   void touch(duckdb::DataChunk& keys);
 
-  // Moves all groups from the hash table into columnar ("exported") form, and returns them. They
-  // still belong to this table.
+  // Moves all groups from the hash table into columnar ("exported") form, in which they can be
+  // saved or merged, and returns them. They still belong to this table.
   [[nodiscard]] const Collections& exported();
   [[nodiscard]] Types exported_types();
   // Like exported(), but partitioned into Groups::kParts collections. The table stays partitioned
@@ -48,7 +48,7 @@ class StateTable {
   // Copies rows in the format of exported() into this table. Unlike combine(), this may postpone
   // merging the rows that have equal keys.
   void import(const duckdb::ColumnDataCollection& rows);
-  // Merges exported rows directly into the hash table.
+  // Merges aggregate states in the format of exported() directly into the hash table.
   void combine(duckdb::DataChunk& rows);
   // Merges a copy of the hash partitions [first, end) of `other` into this table.
   void merge(StateTable& other, size_t first, size_t end);

@@ -139,9 +139,9 @@ void is_time(DataChunk& input, ExpressionState&, Vector& result) {
       input.data[0], result, [](timestamp_t time) { return time.IsFinite(); });
 }
 
-// Lists the start times of all sliding windows that contain a given pane (a time slice as long as
-// the slide). This function runs only for ordinary tables. For streams, Planner::panes() replaces
-// the call.
+// hop() divides time into slices as long as the slide (panes), and each pane belongs to several
+// windows. This lists the start times of the windows that contain a given pane. This function runs
+// only for ordinary tables. For streams, Planner::panes() replaces the call.
 void window_begins(DataChunk& input, ExpressionState&, Vector& result) {
   for (duckdb::idx_t row = 0; row < input.size(); ++row) {
     const duckdb::Value pane = input.GetValue(0, row);
@@ -250,8 +250,8 @@ std::optional<TimeColumn> WindowColumns::of(const duckdb::Expression& expression
         (time->names_window() && !time->names_session() &&
          (time->kind == TimeColumn::Kind::kEnd || (!time->is_sliding && slide % time->size == 0)));
     if (!is_in_time) {
-      // Rows could arrive after the outer window has closed. So treat the outer window's start as
-      // an ordinary column, not as a window bound.
+      // This window is computed over the results of another window, which could arrive after this
+      // one has closed. So treat its start as an ordinary column, not as a window bound.
       return std::nullopt;
     }
     return TimeColumn{TimeColumn::Kind::kBegin, slide, slide,
@@ -391,8 +391,8 @@ bool WindowColumns::are_apart(duckdb::LogicalOperator& clause, const IsInput& is
     case duckdb::LogicalOperatorType::LOGICAL_ORDER_BY: return true;
     case duckdb::LogicalOperatorType::LOGICAL_PROJECTION:
       hand_on(clause, clause.expressions);
-      // If the projection assigns rows to new windows, the query cannot be computed separately for
-      // each window of its input.
+      // If the projection assigns rows to new windows, one of those may span several input windows.
+      // The query then cannot be computed separately for each input window.
       return std::none_of(clause.expressions.begin(), clause.expressions.end(),
                           [](const auto& one) { return begins_window(*one); });
     case duckdb::LogicalOperatorType::LOGICAL_AGGREGATE_AND_GROUP_BY: {

@@ -24,9 +24,10 @@ struct TimeColumn {
   };
   Kind kind = Kind::kEvent;
   Time size = 0;  // for kBegin and kEnd, the window's length; 0 for a session
-  // For sliding windows, each row is first assigned to a pane (one slice of a window). At that
-  // stage, `slide` is less than `size`, and the column identifies the pane. Planner::expand() then
-  // copies each row into all its windows, after which the column identifies the window.
+  // Sliding windows overlap, so each row is first assigned to a single pane: a slice of time that
+  // several windows share. While `slide` is less than `size`, the column identifies that pane.
+  // Planner::expand() copies each row into all its windows, after which the column identifies the
+  // window.
   Time slide = 0;
   // Identifies the window to which this column belongs, and is equal for its start and end columns.
   // A row has columns of several windows if a query applies a window to an already windowed result.
@@ -42,8 +43,8 @@ struct TimeColumn {
 class WindowColumns {
  public:
   void set(const duckdb::ColumnBinding& column, const TimeColumn& time) { times_[column] = time; }
-  // Turns each of `columns` that is the start or end of a window other than `window` into an
-  // ordinary column.
+  // A row may have the bounds of several windows, but only one window can decide when a result is
+  // complete. Keeps `window` for that, and treats the other bounds in `columns` as ordinary values.
   void keep_only(const std::string& window, const duckdb::vector<duckdb::ColumnBinding>& columns);
   [[nodiscard]] std::optional<TimeColumn> of(const duckdb::ColumnBinding& column) const;
   // Classifies a column reference or a call of a window function. Throws if the window is not based
@@ -52,8 +53,8 @@ class WindowColumns {
   // Like of(), but returns nullopt unless the expression is a plain column reference.
   [[nodiscard]] std::optional<TimeColumn> of_column(const duckdb::Expression& expression) const;
   [[nodiscard]] bool is_event_time(const duckdb::ColumnBinding& column) const;
-  // Returns true if the expression uses a pane's bound in a computation; a plain copy does not
-  // count. A pane is one slice of a sliding window (see TimeColumn::slide).
+  // Returns true if the expression computes with the start or end of a sliding window while that
+  // column still holds the bound of a pane (see TimeColumn::slide). A plain copy does not count.
   [[nodiscard]] bool computes_with_pane(const duckdb::Expression& expression) const;
 
   // Returns true if `keys` include a window bound, so that all rows with equal keys belong to one
@@ -92,8 +93,9 @@ struct Shift {
 // filter, returns the column that it checks. Otherwise returns null.
 [[nodiscard]] const duckdb::ColumnBinding* time_checked_by(const duckdb::Expression& condition);
 
-// Returns false for a join that computes `x IN (subquery)` as a value. A NULL in any row of the
-// subquery changes that value from false to NULL, so rows with different keys affect each other.
+// Returns false if NULLs keep the join from being computed for each key or window separately. That
+// is so for `x IN (subquery)` used as a value: a NULL in any row of the subquery changes the value
+// from false to NULL.
 [[nodiscard]] bool is_null_safe(const duckdb::LogicalComparisonJoin& join);
 [[nodiscard]] bool is_in_all_sets(const duckdb::LogicalAggregate& clause, size_t group);
 
@@ -110,8 +112,9 @@ struct Session {
 // compute sessions.
 void refuse_sessions(const duckdb::LogicalOperator& clause);
 
-// Registers tumble(table, time, size), hop(table, time, slide, size) and session(table, time, gap,
-// key), and the marker functions by which the planner recognizes their columns.
+// Registers the macros tumble(table, time, size), hop(table, time, slide, size) and session(table,
+// time, gap, key). Also registers the functions that they expand to, such as stream_window_begin().
+// The planner recognizes window columns by these calls.
 void add_window_functions(duckdb::Connection& connection);
 // Gives a view its own copies of the window macros, such as tumble(). If a query and a view that it
 // reads used the same macro, DuckDB would report infinite recursion. `copies` counts the copies.

@@ -15,8 +15,8 @@ kernel::Groups& AggregateOperator::pane(Time begin) {
   if (found != panes_.end()) {
     return found->second;
   }
-  // Size the hash table of the new pane (time slice) for as many groups as the newest pane has. The
-  // panes must not be read while another thread is partitioning them, so in that case use the count
+  // Size the hash table of the new pane (time slice) for as many groups as the newest pane has.
+  // While a window closes, a background thread may be using the panes. In that case, use the count
   // that was saved earlier.
   const size_t expected = is_dividing()    ? closing_->groups
                           : panes_.empty() ? 0
@@ -81,11 +81,11 @@ Status AggregateOperator::on_time(Time time) {
     return Status::success();
   }
   while (!panes_.empty() && first_open() <= time - window_.size) {
-    // The previous window is still closing. Only one closes at a time, so finish it now.
+    // Large windows close in the background, one at a time. If one is still closing, finish it now.
     if (is_behind()) {
-      // Close the previous window, and send its end time downstream as the watermark. The watermark
-      // cannot wait until no window is closing: while the job works off a backlog, that moment
-      // never comes.
+      // Close the previous window, and at once send its end time downstream as the watermark.
+      // During a backlog some window is always closing, so the watermark would otherwise never
+      // advance.
       const Time end = (closing_ ? closing_->begin : gathering_->begin) + window_.size;
       RETURN_IF_ERROR(close_now());
       RETURN_IF_ERROR(tell_time(end));
@@ -120,8 +120,9 @@ Status AggregateOperator::finish_gathered() {
   return finish(window->groups, window->begin);
 }
 
-// Does the next step of closing a window. If the background thread is not done yet, this waits only
-// for a millisecond, so that the job can go on processing rows.
+// A large window is closed in steps, after a background thread has prepared its groups for merging.
+// This does the next step. If the background thread is not done yet, this waits only for a
+// millisecond, so that the job can go on processing rows.
 Status AggregateOperator::on_catch_up() {
   const std::future<Status>& work = closing_ ? closing_->divided : gathering_->done;
   if (work.valid() && work.wait_for(std::chrono::milliseconds(1)) != std::future_status::ready) {
@@ -177,8 +178,8 @@ Status AggregateOperator::close_part() {
 }
 
 Status AggregateOperator::give(Closing window) {
-  // Drop the panes (time slices) up to and including the window's first. No later window needs
-  // them.
+  // Later windows start after this window's first pane (time slice), so drop that pane and all
+  // earlier ones.
   panes_.erase(panes_.begin(), panes_.upper_bound(window.begin));
   RETURN_IF_ERROR(window.results.each([&](Batch& rows) {
     return kernel::with_window(rows, window.begin, window.begin + window_.size,
@@ -265,8 +266,8 @@ Status AggregateOperator::restore(const FoundState& state) {
     RETURN_IF_ERROR(close_before_change(key.first));
     RETURN_IF_ERROR(pane(key.first).import(pieces));
   }
-  // A window was being closed when the checkpoint was taken. Its partial results were not saved, so
-  // closing starts over.
+  // A large window closes in several steps, and the checkpoint was taken between two of them. The
+  // partial results were not saved, so closing starts over.
   if (reader.left() > 0) {
     begin_closing(static_cast<Time>(reader.u64()));
   }

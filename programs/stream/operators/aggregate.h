@@ -58,7 +58,8 @@ class AggregateOperator final : public Operator {
   }
 
  private:
-  // The sliding window that is being closed in steps. Rows that arrive now are not part of it.
+  // A sliding window with many groups is closed in steps, so that it does not block new rows. This
+  // is the progress of such a window. Rows that arrive meanwhile are not part of it.
   struct Closing {
     Time begin = 0;
     size_t part = 0;  // the next of the Groups::kParts hash partitions to merge
@@ -70,7 +71,8 @@ class AggregateOperator final : public Operator {
   };
 
   // A tumbling window that has closed but is not emitted yet, because a background thread is still
-  // merging its groups into one hash table. New rows for this window count as late.
+  // merging back the groups that checkpoints moved out of its hash table. New rows for this window
+  // count as late.
   struct Gathering {
     Time begin = 0;
     kernel::Groups groups;
@@ -81,12 +83,12 @@ class AggregateOperator final : public Operator {
   [[nodiscard]] Status on_time(Time time) override;
   [[nodiscard]] Status on_catch_up() override;
   void begin_gathering(Time begin);
-  // Waits for the merging thread, and emits the window.
+  // Waits for the thread that merges the groups of a closed tumbling window, and emits the window.
   [[nodiscard]] Status finish_gathered();
   [[nodiscard]] Status push_pane(Time begin, Batch& rows);
   void begin_closing(Time begin);
   [[nodiscard]] bool is_dividing() const { return closing_ && closing_->divided.valid(); }
-  // Waits for the partitioning thread.
+  // Waits for the thread that hash-partitions the groups of the closing sliding window.
   [[nodiscard]] Status finish_dividing();
   [[nodiscard]] Status close_part();
   [[nodiscard]] Status close_now();

@@ -127,8 +127,9 @@ struct SavedOperator {
   SavedState state;
 };
 
-// Serializes the state of all operators. For each operator, it writes the watermarks, the scalar
-// values, the number of sections (see SavedState), and then each section's key and snapshot.
+// Serializes the state of all operators. An operator splits its large data into sections, such as
+// one per window. For each operator, this writes the watermarks, the scalar values, the number of
+// sections, and then each section's key and snapshot.
 Result<std::string> to_bytes(const std::vector<SavedOperator>& operators) {
   std::string bytes;
   Writer writer(bytes);
@@ -152,15 +153,17 @@ Result<std::string> to_bytes(const std::vector<SavedOperator>& operators) {
   return bytes;
 }
 
-// The state of one operator, collected from a sequence of incremental states.
+// The saved state of one operator, collected from a full checkpoint and the incremental checkpoints
+// after it.
 struct FoundOperator {
   std::string_view time;  // the serialized watermarks from the newest state
   FoundState state;
 };
 
 // Combines a full state and the incremental states after it. For each operator, the newest
-// watermarks and scalar values win, and the snapshots of each section (see SavedState) are
-// collected in order. A section that is missing from a later state has been deleted.
+// watermarks and scalar values win, and the snapshots of each section (a part of the state, such as
+// one window) are collected in order. A section that is missing from a later state has been
+// deleted.
 Result<std::vector<FoundOperator>> read_states(const std::vector<std::string_view>& states,
                                                size_t operators) {
   std::vector<FoundOperator> found(operators);
@@ -187,8 +190,8 @@ Result<std::vector<FoundOperator>> read_states(const std::vector<std::string_vie
 }  // namespace
 
 Graph::Graph(const kernel::Plan& plan, Operator& sink, Time grain) {
-  // LookupOperator must not buffer rows past the end of a window, and stops buffering at every
-  // multiple of `grain`. So make `grain` a common divisor of all window slides.
+  // LookupOperator buffers rows, and must flush them before a downstream window closes. It flushes
+  // at every multiple of `grain` in event time, so `grain` must divide all window slides.
   for (const kernel::Node& node : plan.nodes) {
     grain = node.windows.empty() ? grain : std::gcd(grain, node.windows.front().slide);
   }

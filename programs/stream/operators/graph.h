@@ -14,10 +14,9 @@ namespace quorate::stream {
 
 class Graph {
  public:
-  // The result goes to `sink`. The plan and the sink must outlive the graph. `grain` is a time
-  // interval, needed if other queries read the result as a materialized view. All windows of those
-  // queries must end at multiples of `grain`, so that this graph can flush buffered rows before a
-  // window ends.
+  // The result goes to `sink`. The plan and the sink must outlive the graph. If other queries read
+  // the result as a materialized view, rows buffered here must reach them before their windows
+  // close. Pass as `grain` a time interval such that all those windows end at multiples of it.
   Graph(const kernel::Plan& plan, Operator& sink, Time grain = 0);
 
   // Sends the result to `source`, an input operator of another graph, in addition to the sink.

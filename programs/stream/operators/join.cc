@@ -9,11 +9,12 @@
 namespace quorate::stream {
 namespace {
 
-// The pause between two runs of the join, as a multiple of the last run's duration. New rows are
-// buffered meanwhile. Joining thus takes about a quarter of the job's time.
+// The join buffers new rows and runs a DuckDB query over them from time to time. This is the pause
+// between two runs, as a multiple of the last run's duration. Joining thus takes about a quarter of
+// the job's time.
 constexpr int kRestPerJoin = 3;
-// The pause between two runs of the join ends early once the number of buffered rows reaches both
-// this limit and the number of stored rows. This keeps pauses from growing during a backlog, when a
+// The join buffers new rows between its runs. It runs early once their number reaches both this
+// limit and the number of stored rows. Without this rule, a backlog would make the pauses grow: a
 // longer pause means more buffered rows, a longer run, and so an even longer pause.
 constexpr size_t kWaitingRowsMax = 32'768;
 constexpr size_t kLookupRowsMax = 131'072;
@@ -27,8 +28,8 @@ Status append(const kernel::Rows& rows, kernel::Rows& target) {
 Status JoinOperator::push(size_t input, Batch& batch) {
   arrived_ += batch.rows();
   if (!node_.is_interval) {
-    // Count the rows whose event time is NULL as lost, because forget() will discard them as
-    // expired.
+    // Stored rows expire by event time, and NULL counts as the earliest possible time. forget()
+    // will therefore discard such rows early, so count them as lost.
     if (!node_.left_waits && windows_[input].size > 0) {
       timeless_rows_ += static_cast<uint64_t>(
           std::ranges::count(batch.times(windows_[input].column), kernel::kBeginOfTime));
@@ -148,8 +149,9 @@ Status JoinOperator::forget() {
     std::vector<kernel::Rows> old = query_->make_inputs();
     forgotten_to_[side] = now() - keep;
     if (side == 1 && node_.versions) {
-      // Each key keeps its newest expired version, because left rows can still match it. Store that
-      // version before the unexpired versions, so that they all stay in time order.
+      // In a temporal join, a version of a right row stays valid until the next version. So keep
+      // each key's newest expired version. Store it before the unexpired versions, to preserve time
+      // order.
       auto recent = versions();
       RETURN_IF_ERROR(recent);
       RETURN_IF_ERROR(take_before(forgotten_to_[side], side, *recent, old[side]));
@@ -174,7 +176,8 @@ Status JoinOperator::keep_newest(const kernel::Rows& old) {
   return node_.newest->run({&keyed.front()}, [this](Batch& rows) { return kept_[1].push(rows); });
 }
 
-// The section with the key {0, side} holds kept_[side], and {1, side} holds fresh_[side].
+// Saves two checkpoint sections for each side of the join: {0, side} has the rows stored for future
+// matches, and {1, side} has the rows that have not been joined yet.
 Result<SavedState> JoinOperator::save(Scope scope) {
   SavedState state;
   Writer writer(state.values);

@@ -68,7 +68,8 @@ class JoinOperator final : public Operator {
   // Moves the rows of this side that are older than `time` from `rows` to `before`.
   [[nodiscard]] Status take_before(Time time, size_t side, kernel::Rows& rows,
                                    kernel::Rows& before) const;
-  // For a temporal join: converts the stored changes of the right table into row versions.
+  // A temporal join matches each left row with the version of the right row that was valid at the
+  // time. Returns these versions, computed from the stored changes of the right table.
   [[nodiscard]] Result<kernel::Rows> versions() const;
   [[nodiscard]] Status forget();
   // For an ASOF join: `old` holds the expired rows of the right input. The newest row of each key

@@ -6,7 +6,8 @@
 namespace quorate::stream {
 namespace {
 
-// The limit for keys and step names in load reports, which are stored in the Raft log.
+// A job reports its load per operator and per key. These reports are stored in the Raft log, so the
+// keys and names in them are truncated to this length.
 constexpr size_t kTextBytesMax = 200;
 
 }  // namespace
@@ -37,8 +38,8 @@ void Keys::add(const Keys& other) {
     add(key, rows);
     counted += rows;
   }
-  // `other` tracks only a limited number of keys. Add the rows of its untracked keys to the total
-  // too.
+  // Rows are counted per key for at most kKeysMax keys. The rows of any further keys appear only in
+  // `other`'s total, so add them to this total.
   all_ += other.all_ - counted;
 }
 
@@ -118,7 +119,8 @@ Status Operator::emit(Batch& batch) {
   for (const auto& [next, input] : next_) {
     RETURN_IF_ERROR(next->receive(input, batch));
   }
-  // This function runs inside measured(), so subtract the time that the downstream operators took.
+  // This operator's busy time is being measured around this call (see measured()). Subtract the
+  // time that the downstream operators took.
   work_.time -= std::chrono::steady_clock::now() - begin;
   return Status::success();
 }

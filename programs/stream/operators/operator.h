@@ -134,7 +134,7 @@ class Operator {
   // Processes rows that were buffered for efficiency. Called when the source has no rows available.
   [[nodiscard]] virtual Status flush_deferred() { return Status::success(); }
 
-  // Processes the buffered rows and emits the resulting changes (a "round", see rounds.h).
+  // Processes the buffered rows as one micro-batch, and emits the changes to the result (rounds.h).
   [[nodiscard]] virtual Status update() { return Status::success(); }
   // Returns true if so many rows are buffered that update() should be called now.
   [[nodiscard]] virtual bool is_full() const { return false; }
@@ -148,9 +148,9 @@ class Operator {
   [[nodiscard]] virtual Result<SavedState> save(Scope) { return SavedState(); }
   // Merges saved state into the operator. Only called if that state is not empty.
   [[nodiscard]] virtual Status restore(const FoundState&) { return Status::success(); }
-  // Merges the full and incremental snapshots of one section into a single full snapshot, for
-  // compaction. It may run on another thread, concurrently with other calls. Only operators whose
-  // state has sections need to override it.
+  // Each section of the state (see SavedState) is saved as a full snapshot followed by incremental
+  // ones. This compacts them into one full snapshot. It may run on another thread, concurrently
+  // with other calls. Only operators whose state has sections need to override it.
   [[nodiscard]] virtual Result<std::string> join_pieces(const SavedState::Key&,
                                                         const kernel::Pieces&) const {
     return Status(Code::kCorrupted, "the checkpoint has state for a stateless operator");
@@ -192,7 +192,7 @@ class Operator {
   // Returns the output watermark: all results before it have been emitted. Operators that defer
   // work override this.
   [[nodiscard]] virtual Time done_to() const { return now_; }
-  // Passes a watermark downstream, unless is_behind().
+  // Passes a watermark downstream, unless rows must still be emitted before it (is_behind()).
   [[nodiscard]] Status tell_time(Time time);
   [[nodiscard]] Status tell_window_end(Time end);
   [[nodiscard]] Status emit(Batch& batch);

@@ -44,8 +44,8 @@ Status OverOperator::round() {
   for (const auto& [hash, records] : ready) {
     list_rows(kept_[0].find(hash), rows);
   }
-  // Rows that were already emitted get negative positions. The query needs these rows as input for
-  // window functions such as lag(), but leaves them out of its result.
+  // Window functions such as lag() need rows that were already emitted. Such rows get negative
+  // positions, which tell the query to leave them out of its result.
   auto position = -static_cast<int64_t>(rows.size());
   for (const auto& [hash, records] : ready) {
     list_rows(records, rows);

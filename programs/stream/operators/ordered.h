@@ -21,7 +21,8 @@ class OverOperator final : public RoundOperator {
   [[nodiscard]] Status round() override;
   // Returns the records that the watermark has passed, sorted by time. The rest stay buffered.
   [[nodiscard]] std::string take_ready(uint64_t hash, std::string_view records);
-  // Returns the records that window functions still need as context for future rows.
+  // Returns the rows that must be kept because the window functions of future rows, such as LAG(),
+  // may read them.
   [[nodiscard]] std::string needed(std::string_view records) const;
 };
 

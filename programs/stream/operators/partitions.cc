@@ -8,7 +8,8 @@ namespace {
 
 // The approximate overhead of the allocator for each string.
 constexpr size_t kBytesPerAllocation = 24;
-// A snapshot is a list of edits to partitions. This is the approximate size of one edit's header.
+// A snapshot is a list of edits (append, replace, remove). This is about the size of an edit's
+// header.
 constexpr size_t kBytesPerEdit = 20;
 
 }  // namespace
@@ -26,7 +27,8 @@ void Partitions::append(uint64_t hash, std::string_view records, kernel::Time ti
 
 void Partitions::replace(uint64_t hash, std::string_view records, kernel::Time time) {
   if (find(hash) == records) {
-    // The records are unchanged, so only update the time. That keeps the next snapshot smaller.
+    // The records are unchanged, so only update the partition's timestamp. The next incremental
+    // snapshot then need not contain the records.
     return append(hash, {}, time);
   }
   note(Edit::kReplace, hash, records, time);

@@ -24,7 +24,7 @@ namespace quorate::stream {
 
 // HashIndex: maps a hash to a position in a list, by open addressing. A lookup is one memory
 // access, which can be prefetched. A node-based map needs three accesses, which would dominate the
-// cost of updating a running total.
+// cost of a query that does little work per row, such as a running SUM per key.
 class HashIndex {
  public:
   static constexpr size_t kNone = SIZE_MAX;
@@ -110,8 +110,8 @@ class Partitions {
   using List = std::vector<std::pair<uint64_t, Partition>>;
 
   void append(uint64_t hash, std::string_view records, kernel::Time time);
-  // Replaces the records of a partition. If `records` is empty, the partition is removed.
-  // REQUIRES: garbage_bytes(hash) is 0.
+  // Replaces the records of a partition. If `records` is empty, the partition is removed. REQUIRES:
+  // no removal by remove_lazily() is pending (garbage_bytes(hash) is 0).
   void replace(uint64_t hash, std::string_view records, kernel::Time time);
   // Removes `records` from the partition. If a record is stored several times, only its first copy
   // is removed. Returns false if any record is not found.
@@ -133,7 +133,8 @@ class Partitions {
   // Returns the records of a partition, or "" if there is none. The view is valid until the next
   // edit.
   [[nodiscard]] std::string_view find(uint64_t hash) const;
-  // Returns how many bytes of find() belong to records that remove_lazily() has removed.
+  // remove_lazily() only marks records as removed, so find() still returns them. Returns the size
+  // of such records in the partition.
   [[nodiscard]] size_t garbage_bytes(uint64_t hash) const;
   // Prefetches these partitions, so that their cache misses overlap.
   void prefetch(const std::vector<uint64_t>& hashes) const;
@@ -143,7 +144,8 @@ class Partitions {
 
  private:
   enum class Edit : uint8_t { kAppend, kReplace, kRemove };
-  // The state of remove_lazily() for one partition.
+  // Tracks the records of one partition that remove_lazily() has marked as removed but not yet
+  // erased.
   struct Garbage {
     std::string records;
     HashIndex counts;          // maps a record's hash to the number of its remaining copies

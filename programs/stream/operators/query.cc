@@ -31,8 +31,8 @@ Status QueryOperator::push(size_t input, Batch& batch) {
 Status QueryOperator::on_time(Time time) {
   const kernel::Window& window = windows_.front();
   if (!window.is_timed() && !window.is_whole && time == kernel::kEndOfTime) {
-    // Create the window if no row has arrived, so that the query still runs: count(*) must return
-    // 0.
+    // Without time windows, all rows are buffered as window 0, and the query runs at the end of the
+    // input. Create that buffer even if no row has arrived: count(*) must still return 0.
     (void)rows_of(0);
   }
   const auto is_complete = [&](Time begin) {

@@ -9,9 +9,9 @@ namespace {
 // After a round (micro-batch), the operator pauses for this many times as long as the round took.
 // During the pause, rows are buffered for the next round, even if the watermark advances.
 constexpr int kRestPerRound = 3;
-// The number of buffered rows at which a round starts without waiting for the pause to end. If the
-// last round read more rows than this, that number is the limit. Without a limit, rounds would keep
-// growing during a backlog: a longer round causes a longer pause, which buffers more rows.
+// A round (micro-batch) starts early, during the pause, once this many rows are buffered and also
+// as many as the last round read. Without this limit, rounds would keep growing during a backlog: a
+// longer round causes a longer pause, which buffers more rows.
 constexpr size_t kRoundRowsMax = 131'072;
 // The number of scans for expired keys per TTL period. It is small because each scan reads all
 // keys.
@@ -145,7 +145,8 @@ Status RoundOperator::run_round() {
   return Status::success();
 }
 
-// Saves kept_[i] as the state section {0, i}, and waiting_[i] as the section {1, i}.
+// Saved state consists of sections, each identified by two numbers. Section {0, i} holds kept_[i],
+// and section {1, i} holds the rows that input i has buffered for the next round.
 Result<SavedState> RoundOperator::save(Scope scope) {
   SavedState state;
   Writer(state.values).u64(static_cast<uint64_t>(done_to_));

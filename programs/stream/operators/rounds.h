@@ -8,8 +8,8 @@
 // An operator with append-only output also starts a round itself when the watermark advances. It
 // does not pass the watermark downstream while it has buffered rows.
 //
-// In a reader thread (parts.h), rows are only buffered. They are passed to the main job as part of
-// the saved state, and the main job processes them.
+// A job may read its sources on several threads, each with a copy of the operators (parts.h). Such
+// a copy only buffers rows. The main job collects them with the copy's state, and processes them.
 #pragma once
 
 #include <chrono>
@@ -68,7 +68,7 @@ class RoundOperator : public Operator {
   void clear() override;
 
  protected:
-  // The buffered insertions and retractions of one key, as records.
+  // The inserted and the retracted rows of one key. Each string is a list of length-prefixed rows.
   struct Changes {
     std::string added;
     std::string removed;
@@ -81,8 +81,8 @@ class RoundOperator : public Operator {
 
   [[nodiscard]] virtual Status round() = 0;
 
-  // Buffers an encoded row under the hash of its key, until the next round. `head` is stored in
-  // front of the row, for example "+" for an insertion and "-" for a retraction.
+  // Buffers an encoded row under the hash of its key, until the next round (micro-batch). `head` is
+  // stored in front of the row, for example "+" for an insertion and "-" for a retraction.
   void wait(size_t input, uint64_t hash, std::string_view head, std::string_view row);
   // Splits buffered rows into insertions and retractions by their first byte ("+" or "-").
   [[nodiscard]] static Changes changes_in(std::string_view records);
@@ -113,7 +113,7 @@ class RoundOperator : public Operator {
   [[nodiscard]] Status run_round();
 
   Clock::time_point next_;
-  // For each element of kept_, the event time at which expired() last scanned it.
+  // For each table of stored rows in kept_, the event time of the last scan for expired keys.
   std::unordered_map<size_t, Time> last_sweep_;
   std::string record_;
 };

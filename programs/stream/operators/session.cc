@@ -65,8 +65,9 @@ Status SessionOperator::on_time(Time time) {
   std::vector<kernel::Rows> over = query_->make_inputs();
   RETURN_IF_ERROR(take_over(time, over.front()));
   if (over.front().count() == 0) {
-    // No buffered session has ended. Leave closed_to_ unchanged: a reader thread may still hold
-    // rows of ended sessions, and advancing closed_to_ would make those rows count as late.
+    // No buffered session has ended. Do not advance closed_to_: sessions that end before it count
+    // as already emitted, so rows that a reader thread still holds for them would be dropped as
+    // late.
     return Status::success();
   }
   std::map<Time, std::string> by_end;
@@ -115,7 +116,7 @@ Status SessionOperator::sort_out(Batch& sessions, Time time, std::map<Time, std:
     } else if (is_over(end, time)) {
       result = is_ordered_ ? kernel::append_batch(rows, by_end[end]) : emit(rows);
     } else {
-      // This later session of the key is still open, so its rows go back into the buffer.
+      // Only an earlier session of this key has ended. This one is open, so buffer its rows again.
       result = kernel::without_window(rows, [this](Batch& kept) { return push(0, kept); });
     }
   });

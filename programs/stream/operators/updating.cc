@@ -24,8 +24,9 @@ constexpr SavedState::Key kFreshGroups = {2, 0};
 // A round (micro-batch) starts early once this many groups have new rows. This keeps the hash table
 // of these groups from growing much larger than the CPU caches.
 constexpr size_t kFreshGroupsMax = 262'144;
-// The sums of a group are updated incrementally only if its stored rows have at least this size. An
-// incremental update takes two queries, so recomputing a smaller group is faster.
+// A group's sums can be updated incrementally, with one query over the added rows and one over the
+// removed rows. That is done only if the group's stored rows have at least this size. For a smaller
+// group, a single query over all its rows is faster.
 constexpr size_t kAdjustedBytesMin = 65'536;
 
 void add_marked(char mark, std::string_view bytes, std::string& records) {
@@ -160,7 +161,8 @@ Status TotalsOperator::add(Batch& states) {
   RETURN_IF_ERROR(kernel::merge_states(
       *node_.aggregation, old_then_new, [&](Batch& rows) { return note(kResultMark, rows); },
       [&](Batch& rows) { return note(kStateMark, rows); }));
-  // Retract the old results, unless the sink replaces them by key.
+  // Retract the previous results of the changed groups. With upserts that is unnecessary, because
+  // the new result overwrites the row with the same key.
   old.clear();
   for (const Group& group : groups.first(node_.gives_upserts ? 0 : count)) {
     each_record(group.before, [&](std::string_view record) {
@@ -243,10 +245,11 @@ void TotalsOperator::clear() {
   fresh_ = kernel::Groups(node_.aggregation);
 }
 
-// Updates the results of the partitions that have changed. If node_.keeps_result_only is set, as
-// for a top-n over append-only input, earlier input rows are not stored. The new result is then
-// computed from the previous result and the new rows. Result rows can serve as input because they
-// begin with all input columns.
+// Processes one micro-batch (round): updates the result of each changed partition, which is the set
+// of rows with the same key. If node_.keeps_result_only is set, as for a top-n over append-only
+// input, earlier input rows are not stored. The new result is then computed from the previous
+// result and the new rows. Result rows can serve as input because they begin with all input
+// columns.
 Status PartitionsOperator::round() {
   // A clause without keys, such as an aggregate without GROUP BY, may have a result even without
   // input. Its only partition (hash 0) is therefore always computed in the first round.
@@ -392,7 +395,7 @@ Status UpdatingJoinOperator::round() {
   }
   for (const size_t side : {0, 1}) {
     std::vector<uint64_t> idle = expired(side, node_.ttls[side]);
-    // A key that got a new row on either side in this round is not idle.
+    // Rows of idle keys expire (state TTL). Keep a key that has just got a new row on either side.
     std::erase_if(idle, [&keys](uint64_t hash) {
       const auto key = keys.find(hash);
       return key != keys.end() &&
@@ -438,8 +441,8 @@ Status UpdatingJoinOperator::show(size_t input, const ShowRows& visit) {
   return show_records(kept_[input], node_.formats[input], visit);
 }
 
-// Buffers each input row for the next round, encoded as its length-prefixed key followed by the
-// row. For a deletion, only the key is buffered.
+// Buffers each input row for the next micro-batch (round), encoded as its length-prefixed key
+// followed by the row. For a deletion, only the key is buffered.
 Status UpsertOperator::push(size_t, Batch& batch) {
   const std::vector<uint64_t> hashes = kernel::numbers_in(batch, node_.result.columns());
   const std::vector<bool> are_deleted = kernel::flags_in(batch, node_.result.columns() + 1);

@@ -50,8 +50,9 @@ class TotalsOperator final : public RoundOperator {
 };
 
 // PartitionsOperator runs its query over all rows of the changed keys, and emits the difference
-// from their previous result. That result is stored rather than recomputed, because a query may
-// break ties differently each time.
+// from their previous result. That result is stored rather than recomputed, because a retraction
+// must match the row that was emitted, and a query such as a top-n may break ties differently each
+// time.
 class PartitionsOperator final : public RoundOperator {
  public:
   explicit PartitionsOperator(const kernel::Node& node)

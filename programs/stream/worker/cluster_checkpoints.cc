@@ -108,7 +108,8 @@ Result<std::string> unpacked(const std::string& state) {
 }
 
 // Builds the request that reports a completed checkpoint to the cluster. The caller must still set
-// its `state` or `place`. Both arguments must outlive the request, which holds views into them.
+// either `state` (the checkpoint's bytes) or `place` (the path of its file). Both arguments must
+// outlive the request, which holds views into them.
 verbs::Complete completion_of(const Checkpoint& checkpoint, const Assignment& assignment) {
   const Load& load = checkpoint.load;
   verbs::Complete complete = {
@@ -173,8 +174,9 @@ class ClusterCheckpoints final : public Checkpoints {
   Status complete(const Checkpoint& checkpoint) override {
     verbs::Complete verb = completion_of(checkpoint, assignment_);
     const std::string place = directory() + "/" + checkpoint.name.text();
-    // The checkpoint goes into the Raft log entry if it fits and depends on no checkpoint files. An
-    // oversized checkpoint is compressed to fit only if the worker runs without --checkpoints.
+    // A small checkpoint is stored in the Raft log, unless it depends on checkpoint files. Others
+    // go into a file. Without --checkpoints there is no place for files, so try to compress it to
+    // fit.
     const bool has_files = checkpoint.name.first != 0 || checkpoint.name.is_part;
     const bool fits = checkpoint.bytes.size() <= limits::kStreamStateBytesMax;
     const std::string small = has_files || fits || !assignment_.worker.checkpoints.empty()

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // The checkpoints of a job in a cluster. Small ones are stored in the Raft log, and larger ones in
-// files that all workers can reach. In both cases, the log entry is the commit point.
+// files that all workers can reach. In both cases, a checkpoint is committed only once a log entry
+// records it.
 #pragma once
 
 #include <memory>

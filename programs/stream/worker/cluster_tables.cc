@@ -87,7 +87,7 @@ Status send_items(std::vector<Item> items, const Send& send, Clock::duration tim
   return Status::success();
 }
 
-// Splits the text of a checkpoint into its rows.
+// Splits a sink's buffered output, which is already formatted as text, into its rows.
 std::vector<std::string> rows_in(std::string_view text, bool is_csv) {
   std::vector<std::string> rows;
   for (size_t begin = 0; begin < text.size();) {
@@ -115,7 +115,8 @@ class KeySink final : public Sink {
   // `encode` converts a row to a list of strings: the key, the member (for a sorted set), and the
   // values. Members and values start with a marker byte, which distinguishes the empty string from
   // NULL. A row whose values are all NULL is a deletion. For a hash, each value is preceded by its
-  // field name, because the user may change the job's columns before a checkpointed row is written.
+  // field name, because a row saved in a checkpoint may be written after the job has resumed with
+  // different columns.
   struct Layout {
     Type type = Type::kString;
     kernel::Chain encode = {};
@@ -357,12 +358,14 @@ Result<std::unique_ptr<Sink>> open_keys(Client& client, const Fence& fence, kern
 constexpr uint64_t kPlacesPerWriter = 1 << 24;
 constexpr uint64_t kPlacesAtOnce = 4'096;
 constexpr size_t kBatchBytes = 1 << 20;
-// How long the sink relies on a queue to deduplicate resent rows. The queue remembers each writer
-// for seven days; one day is subtracted as a margin for clock skew.
+// How long the sink relies on a queue to deduplicate resent rows. The queue remembers the sequence
+// numbers of each sender (its "writer name") for seven days; one day is subtracted as a margin for
+// clock skew.
 constexpr kernel::Time kQueueRetention = kernel::Time{6} * 86'400 * 1'000'000;
 
-// Returns a random first sequence number ("place") for this process. Writer names are derived from
-// it, so this process's rows are not mistaken for duplicates of another process's rows.
+// Output rows get consecutive sequence numbers ("places"), by which the destination drops resent
+// rows. Returns a random first number for this process, so that its rows are not mistaken for
+// duplicates of another process's rows.
 uint64_t begin_of_places() {
   std::random_device random;
   return ((uint64_t{random()} << 32) + random()) / kPlacesPerWriter * kPlacesPerWriter;
@@ -370,7 +373,7 @@ uint64_t begin_of_places() {
 
 // Returns the index after the last row of the batch that starts at rows[begin]. `place` is the
 // sequence number of that first row. A batch stays within one block of kPlacesAtOnce sequence
-// numbers, because the next block is sent under a different writer name.
+// numbers, because the next block may go to another partition of the queue (see QueueWriter).
 size_t end_of_batch(const std::vector<std::string>& rows, size_t begin, uint64_t place) {
   const uint64_t max = kPlacesAtOnce - place % kPlacesAtOnce;
   size_t end = begin;
@@ -471,9 +474,10 @@ Result<std::unique_ptr<Sink>> open_queue(Client& client, kernel::Engine& engine,
        .retention = kQueueRetention});
 }
 
-// The next two Lua scripts deduplicate appends to a Redis stream. They keep one counter per writer
-// in the hash KEYS[2]. Each value has the sequence number of the writer's next row, followed by the
-// time at which the counter was created.
+// The next two Lua scripts deduplicate appends to a Redis stream. Rows are numbered, and a "writer"
+// is one range of these numbers (see StreamWriter). The scripts keep one counter per writer in the
+// hash KEYS[2]. Each value has the sequence number of the writer's next row, followed by the time
+// at which the counter was created.
 //
 // This script creates the counter ARGV[1] with the initial value ARGV[2], unless it exists. Every
 // restart of a job adds a counter, so the oldest is deleted once the hash has 1,000 of them.
@@ -490,10 +494,10 @@ end
 return redis.call('HSET', KEYS[2], ARGV[1], ARGV[2] .. ' ' .. redis.call('TIME')[1])
 )lua";
 
-// This script appends entries to a Redis stream without duplicates. For each writer, a counter in
-// the hash KEYS[2] has the next expected sequence number. Entries with a lower number are skipped.
-// ARGV has the writer, the first sequence number, the stream's MAXLEN, and then each entry as a
-// JSON array.
+// This script appends entries to a Redis stream without duplicates. For each writer (a range of row
+// numbers), a counter in the hash KEYS[2] has the next expected sequence number. Entries with a
+// lower number are skipped. ARGV has the writer, the first sequence number, the stream's MAXLEN,
+// and then each entry as a JSON array.
 //
 // A failing script is not rolled back, so the counter is updated on errors too. It is also written
 // before the first XADD, so that a worker without permission to write it fails before appending
@@ -513,9 +517,10 @@ count()
 return ARGV[3] == '' or redis.call('XTRIM', KEYS[1], 'MAXLEN', ARGV[3])
 )lua";
 
-// Appends rows to a Redis stream exactly once. Each row has a sequence number (its "place"), whose
-// high part identifies the row's "writer". A separate Redis hash counts the appended rows of each
-// writer. So a resent row is dropped, even if other programs append to the same stream.
+// Appends rows to a Redis stream exactly once. Each row has a sequence number (its "place"). Each
+// range of kPlacesPerWriter numbers is called a "writer", and each process of the job starts in a
+// range of its own. A separate Redis hash counts the appended rows of each writer. So a resent row
+// is dropped, even if other programs append to the same stream.
 //
 // No fencing token is needed. A stale process can send only rows of a completed checkpoint, and the
 // process that replaces it sends those rows with the same sequence numbers.
@@ -580,8 +585,8 @@ class StreamWriter {
     const std::string set = "HSET " + counters_ + " " + std::to_string(place / kPlacesPerWriter);
     return Status(Code::kPreconditionFailed,
                   "the job cannot tell whether the stream " + key_ +
-                      " has the rows of its last checkpoint, because their counter was deleted or "
-                      "evicted. Before you resume the job, run `" +
+                      " has the rows of its last checkpoint, because the deduplication counter "
+                      "was deleted or evicted. Before you resume the job, run `" +
                       set + " " + std::to_string(place % kPlacesPerWriter) +
                       "` to write these rows, or `" + set + " " + std::to_string(kPlacesPerWriter) +
                       "` to skip them");

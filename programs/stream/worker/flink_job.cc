@@ -333,8 +333,8 @@ Status follow(OpenGateway& gateway, const std::string& id, const Assignment& ass
                  : Status(Code::kInvalidArgument, "the job " + id + " is " + job->state +
                                                       " in Flink. See Flink's logs for details");
     }
-    // Stop duplicates of the job. The process of an earlier attempt may have submitted the job
-    // again after start() looked for it in Flink.
+    // Stop duplicates of the job. A worker that had the job earlier may still have submitted it to
+    // Flink after start() found no such job there.
     for (const flink::FlinkJob& other : *jobs) {
       if (other.name == job->name && other.id != id && !other.has_ended()) {
         RETURN_IF_ERROR((*gateway)->stop(other.id));
@@ -368,8 +368,9 @@ Status follow_in_flink(Client& client, const Assignment& assignment) {
   }
   std::signal(SIGTERM, [](int) { is_unwanted = true; });
   OpenGateway gateway = open(assignment);
-  // The job's checkpoint is the text "FLINK_ID NAME". Use that ID only if NAME is this job's name,
-  // because a user can submit a job with the checkpoint of another job.
+  // Flink keeps the job's state, so our checkpoint is only the text "FLINK_ID NAME". Use that ID
+  // only if NAME is this job's name, because a user can submit a job with the checkpoint of another
+  // job.
   const std::string owner = " " + name_of(assignment);
   Result<std::string> id = assignment.state;
   if (id->ends_with(owner)) {

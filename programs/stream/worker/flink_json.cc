@@ -16,8 +16,8 @@ constexpr int kJsonDepthMax = 16;
 // Repetitions of groups must be possessive (*+), or a long message overflows Java's stack.
 const std::string kStringPattern = R"("(?:[^"\\]++|\\.)*+")";
 
-// Returns a regular expression for one piece of JSON: a string, a whole object or array, or the
-// text between such values.
+// Returns a regular expression for one piece of JSON: a string, a whole object or array, or a run
+// of other text, such as numbers, commas and colons.
 std::string piece_pattern(int depth = kJsonDepthMax) {
   return R"((?:[^"\[\]{}]++|)" + kStringPattern +
          (depth == 0 ? ")" : R"(|[\[{])" + piece_pattern(depth - 1) + R"(*+[\]}]))");
@@ -67,6 +67,7 @@ std::string fail_unless(const std::string& condition, const std::string& error) 
 }
 
 // Returns SQL that counts the keys in a JSON text, by counting the colons outside of strings.
+// Comparing the counts before and after Flink parses a message reveals duplicate keys.
 std::string count_keys(const std::string& json) {
   return "CHAR_LENGTH(REGEXP_REPLACE(" + json + ", '" + kStringPattern + R"(|[^":]++', '')))";
 }

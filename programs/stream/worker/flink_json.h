@@ -12,7 +12,7 @@
 
 namespace quorate::stream::flink {
 
-// This column of a source has the text of the message.
+// The name of the column in which a Flink source table delivers the raw message text.
 inline constexpr const char* kMessageColumn = "`$message`";
 // A SQL condition that filters out tombstones and blank lines.
 inline constexpr const char* kHasMessage = R"(REGEXP(`$message`, '\S'))";

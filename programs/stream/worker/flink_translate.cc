@@ -219,9 +219,9 @@ constexpr const char* kPositionColumns =
     ", `$partition` INT METADATA FROM 'partition' VIRTUAL"
     ", `$offset` BIGINT METADATA FROM 'offset' VIRTUAL";
 
-// After Kafka's log compaction, a tombstone may be the only trace of a deletion. This function adds
-// a second source to `statements`, which reads the keys of tombstones. It returns the query `rows`,
-// minus the rows whose key has a later tombstone.
+// Debezium writes a deletion as a delete event followed by a tombstone, and Kafka's log compaction
+// may leave only the tombstone. This function adds a second source to `statements`, which reads the
+// keys of tombstones. It returns the query `rows`, minus the rows whose key has a later tombstone.
 std::string add_tombstones(const kernel::Table& table, const std::string& rows, Properties options,
                            std::vector<std::string>& statements) {
   options.erase("format");
@@ -572,7 +572,7 @@ class Translation {
     if (all_.has_lasting_state) {
       return unsupported(
           "the option state_ttl in a job with a step that must not expire, such as a total without "
-          "a key, or an inner join without keep");
+          "a key, or an inner join without the option keep");
     }
     statements_.push_back(
         setting("table.exec.state.ttl",

@@ -12,8 +12,8 @@
 
 namespace quorate::stream::flink {
 
-// Returns the statements for a session of Flink's gateway; the last one starts the job. Fails with
-// the name of the first feature that cannot be translated. `job` names the job's Kafka
+// translate() returns the statements to send to Flink's SQL Gateway; the last one starts the job.
+// Fails with the name of the first feature that cannot be translated. `job` names the job's Kafka
 // transactions. If `job` is empty, the scripts are only checked, and no local file is read. If
 // `inspect` is set, it is called with the parsed statements of the scripts.
 using Inspect = std::function<Status(const std::vector<kernel::Statement>&)>;

@@ -10,16 +10,17 @@
 namespace quorate::stream {
 namespace {
 
-// A job locks each queue that it reads, under the owner name READER#CHECKSUM. For a job in a
-// cluster, READER is stream/POOL/JOB. CHECKSUM is computed from the queue's name, so each queue has
-// its own owner. That matters because LOCK.RENEW renews all locks of an owner: with a single owner,
-// the job would keep the lock of a queue that it no longer reads.
+// A job locks each queue that it reads, because two readers would each get only some of the
+// messages. The lock's owner is named READER#CHECKSUM. For a job in a cluster, READER is
+// stream/POOL/JOB. CHECKSUM is computed from the queue's name, so each queue has its own owner.
+// That matters because LOCK.RENEW renews all locks of an owner: with a single owner, the job would
+// keep the lock of a queue that it no longer reads.
 constexpr std::string_view kJobOwner = "stream/";
-// The lease of the queue's lock. It exceeds the longest delay before a job is restarted, so the job
-// keeps the lock across restarts.
+// The lease of the lock that makes a job the only reader of a queue. It exceeds the longest delay
+// before a job is restarted, so the job keeps the lock across restarts.
 constexpr std::chrono::milliseconds kJobClaimLease = std::chrono::minutes(2);
-// The lease of the queue's lock for a local job (`quorate stream run`). It is short, because if
-// such a job is killed, only the expiry of the lease frees the queue.
+// The lease of a queue's reader lock for a local job (`quorate stream run`). It is short, because
+// if such a job is killed, only the expiry of the lease frees the queue.
 constexpr std::chrono::milliseconds kRunClaimLease = std::chrono::seconds(3);
 constexpr auto kRenewInterval = std::chrono::seconds(1);
 constexpr auto kAcquirePause = std::chrono::milliseconds(200);
@@ -67,8 +68,9 @@ Status QueueClaim::keep(bool is_urgent) {
   return allow_all_deliveries();
 }
 
-// Acquires the queue's lock. The current holder may be a `quorate stream run` that was killed, so
-// this keeps retrying until the lease of such a holder would have expired.
+// Acquires the lock that makes this job the only reader of the queue. The current holder may be a
+// `quorate stream run` that was killed, so this keeps retrying until the lease of such a holder
+// would have expired.
 Status QueueClaim::acquire() {
   const auto end = std::chrono::steady_clock::now() + 2 * kRunClaimLease;
   const std::string lease = std::to_string(lease_.count());
@@ -120,9 +122,11 @@ bool QueueClaim::has_ended(const std::string& reader) {
   return is_job;
 }
 
-// Removes the queue's limit on deliveries per message. Errors other than a missing permission are
-// ignored, and the next call tries again. For example, a partitioned queue may not respond while
-// one of its Raft groups has no leader, which is no reason to stop reading.
+// Removes the queue's limit on deliveries per message. Each restart of the job redelivers the
+// messages since its last checkpoint, so the limit would turn them into dead letters. Errors other
+// than a missing permission are ignored, and the next call tries again. For example, a partitioned
+// queue may not respond while one of its Raft groups has no leader, which is no reason to stop
+// reading.
 Status QueueClaim::allow_all_deliveries() {
   const auto queue = client_.read({"QUEUE.INFO", queue_}).wait();
   if (!queue.ok() || field_in(*queue, "deliveries_max").integer == 0) {
@@ -132,8 +136,9 @@ Status QueueClaim::allow_all_deliveries() {
   return status.code() != Code::kPermissionDenied
              ? Status::success()
              : status.saying(
-                   "restarts of the job would turn messages into dead letters, and the job lacks "
-                   "the permission to remove the queue's delivery limit. Run: quorate queue set " +
+                   "each restart redelivers messages, which would turn them into dead letters, "
+                   "and the job lacks the permission to remove the queue's delivery limit. "
+                   "Run: quorate queue set " +
                    queue_ + " --deliveries-max 0");
 }
 

@@ -22,13 +22,13 @@ class QueueClaim {
   // The client must outlive the claim. `assignment` is null for a local job (`quorate stream run`).
   QueueClaim(Client& client, std::string queue, const Assignment* assignment);
 
-  // Acquires or renews the claim, at most once a second unless `is_urgent`. Fails permanently if
-  // another job reads the queue.
+  // Acquires or renews the lock that makes this job the queue's only reader, at most once a second
+  // unless `is_urgent`. Fails permanently if another job reads the queue.
   [[nodiscard]] Status keep(bool is_urgent);
 
  private:
   [[nodiscard]] Status acquire();
-  // Returns the owner that holds the lock, or "".
+  // Returns the current holder of the lock stream/queue/NAME, or "".
   [[nodiscard]] Result<std::string> read_holder();
   // Returns true if `reader`, the holder of the queue's lock, is a job of the cluster and that job
   // has ended or was removed.

@@ -28,8 +28,8 @@ constexpr auto kAllAreBack = std::chrono::seconds(4);
 // The longest time that read() waits for a message. It is short so that an idle queue does not
 // block checkpoints.
 constexpr Duration kReceiveWait = Duration::millis(20);
-// After finding the queue empty, the source reports itself ready again after this time. The queue
-// is thus polled even while the job's other sources keep the job busy.
+// After read() has found the queue empty, is_ready() is false for this long, and the job prefers
+// its other sources. The limit ensures that the queue is still polled while those are busy.
 constexpr auto kRetryInterval = std::chrono::milliseconds(100);
 // A new queue reports an error until all of its partitions have been created. The source asks this
 // many times before it gives up.
@@ -72,10 +72,10 @@ class QueueSource final : public Source {
         fence_(assignment == nullptr ? Fence() : fence_of(*assignment)),
         expects_returns_(assignment != nullptr && assignment->attempt > 1) {}
 
-  // Finds out whether the queue is partitioned, and whether another consumer has unacknowledged
-  // messages that will be redelivered. That consumer may be an earlier submission of the same job,
-  // which the source cannot detect in any other way. `ours` is the number of unacknowledged
-  // messages that this source has received. The first call must precede all other methods.
+  // Finds out whether the queue is partitioned, and whether another consumer, such as an earlier
+  // submission of this job, has unacknowledged messages. Those will be redelivered, and the
+  // watermark must wait for them. `ours` is the number of unacknowledged messages that this source
+  // has received. The first call must precede all other methods.
   Status check_other_readers(size_t ours) {
     auto partitions = queue_.partitions().wait();
     for (int tries = 1;
@@ -219,24 +219,26 @@ class QueueSource final : public Source {
                         .wait();
     if (messages.status().code() == Code::kInvalidArgument && fence() != nullptr) {
       RETURN_IF_ERROR(check_other_readers(0));
-      // A partitioned queue rejects fenced reads. If the queue has been partitioned since the last
-      // check, return no messages; the next read omits the fence.
+      // Reads carry the job's fencing token, but a partitioned queue rejects tokens. If the queue
+      // has been partitioned since the last check, return no messages; the next read omits the
+      // token.
       return is_divided_ ? Messages() : messages;
     }
     RETURN_IF_ERROR(under_fence(messages));
     if (!all_are_back_) {
-      // This was the first read. Its fencing token stops the job's earlier processes from reading.
-      // Those processes may have received messages until just now, so check again whether any
-      // messages are due to be redelivered.
+      // This was the first read. After a restart, the job's previous process may have kept reading
+      // until this read's fencing token locked it out. So check again whether that process holds
+      // messages that will be redelivered.
       RETURN_IF_ERROR(check_other_readers(messages->size()));
       all_are_back_ = Clock::now() + (expects_returns_ ? kAllAreBack : Clock::duration());
     } else if (!has_read_ && !messages->empty()) {
-      // These are the first messages, so the queue may have been created only just now. Call
-      // check_other_readers() again to learn whether the queue is partitioned.
+      // These are the first messages. The queue may not have existed at the last check, so check
+      // again whether it is partitioned.
       RETURN_IF_ERROR(check_other_readers(messages->size()));
     }
-    // Renewing the QueueClaim removes the queue's limit on deliveries per message. The queue may
-    // not have existed at the last renewal, so renew again as soon as the first messages arrive.
+    // The job holds a lock on the queue (QueueClaim). Each renewal also turns off the queue's limit
+    // on deliveries per message, since restarts cause redeliveries. The queue may not have existed
+    // at the last renewal, so renew again when the first messages arrive.
     RETURN_IF_ERROR(has_read_ || messages->empty() ? Status::success() : keep_claim_(true));
     has_read_ = has_read_ || !messages->empty();
     return messages;
@@ -298,10 +300,10 @@ class QueueSource final : public Source {
                          : Status(Code::kCorrupted, "the position in a queue is damaged");
   }
 
-  // Acknowledges messages. A receipt can be stale for two reasons: an earlier process of the job
-  // has already acknowledged the message, or that process received the message again just before
-  // dying. In the second case the message will be redelivered. So messages whose acknowledgement
-  // may have failed are kept in settled_, which prevents duplicate rows.
+  // Acknowledges messages. This fails for a stale receipt: an earlier process of the job has either
+  // acknowledged the message already, or received it again, with a new receipt, just before dying.
+  // In the second case the message will be redelivered. So messages whose acknowledgement may have
+  // failed are kept in settled_, and read() produces no second row for them.
   Status acknowledge(const Messages& messages) {
     for (size_t begin = 0; begin < messages.size(); begin += kernel::kBatchRowsMax) {
       const auto first = messages.begin() + static_cast<ptrdiff_t>(begin);
@@ -358,8 +360,8 @@ class QueueSource final : public Source {
   Clock::time_point ask_at_;  // when check_job() next asks the cluster
   bool expects_returns_;      // another process may hold messages that will be redelivered
   std::unique_ptr<Decoder> decoder_;
-  // The newest receipt by message id. These messages are in the job's state, but not yet known to
-  // be in a complete checkpoint.
+  // A message is only acknowledged once a completed checkpoint covers it. Maps the id of each
+  // processed message that still waits for that to the receipt of its latest delivery.
   std::map<std::string, std::string> held_;
   SettledMessages settled_;
   Clock::time_point extend_at_;
@@ -372,8 +374,8 @@ class QueueSource final : public Source {
   kernel::Time latest_at_query_ = kernel::kBeginOfTime;
   bool has_read_ = false;  // a message has been received
 
-  // The time by which all messages of earlier processes have been redelivered. It is unset before
-  // the first receive().
+  // After a restart, the queue redelivers the messages that the job's earlier processes did not
+  // acknowledge. All are back by this time. Unset before the first receive().
   std::optional<Clock::time_point> all_are_back_;
   bool is_ready_ = true;  // the last read() found messages
   Clock::time_point read_at_;

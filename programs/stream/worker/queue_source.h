@@ -23,9 +23,9 @@
 
 namespace quorate::stream {
 
-// `client` and `assignment` must outlive the source. `assignment` is null for a local job (`quorate
-// stream run`). Before the source receives messages, it calls `keep_claim` to renew the job's
-// exclusive claim on the queue (see QueueClaim::keep()).
+// open_queue_source() creates the source. `client` and `assignment` must outlive it. `assignment`
+// is null for a local job (`quorate stream run`). A lock ensures that only one job reads the queue.
+// The source calls `keep_claim` to renew that lock before it receives messages (see QueueClaim).
 using KeepClaim = std::function<Status(bool is_urgent)>;
 [[nodiscard]] Result<std::unique_ptr<Source>> open_queue_source(Client& client,
                                                                 kernel::Engine& engine,

@@ -203,8 +203,8 @@ class RedisSource final : public Source {
     return status.ok() ? status : status.saying(with_id(status.message(), key_, messages));
   }
 
-  // The decoder's errors refer to an entry as KEY:OFFSET, but users can look up an entry only by
-  // its ID. If `text` begins with such a reference, this function replaces the offset with the ID.
+  // Errors from parsing a row name its stream entry as KEY:OFFSET, but Redis can look up an entry
+  // only by its ID. If `text` begins with such a reference, this replaces the offset with the ID.
   static std::string with_id(std::string text, const std::string& key,
                              const std::vector<Message>& messages) {
     const size_t begin = key.size() + 1;

@@ -18,7 +18,8 @@ namespace {
 
 constexpr const char* kMarksKey = "stream/mark/tables";
 constexpr const char* kAcceptedMark = "accept";
-// The mark of a table that a job has claimed but has not written to yet.
+// A mark is a number that identifies the version of a table's contents (see table_marks.h). This is
+// the mark of a table that a job has claimed but has not written to yet.
 constexpr const char* kFirstMark = "00000000000000000000";
 // The maximum number of iterations in claim(). It normally needs two, one to write and one to
 // verify, and more only if other jobs are claiming the same tables concurrently.
@@ -39,15 +40,16 @@ end
 return 1
 )lua";
 
-// Setting the top two bits makes every random mark 20 digits long. Replacing a mark then needs no
-// extra space, and works even if the keyspace is full.
+// Returns a new version number (mark) for a table. Setting the top two bits makes every random mark
+// 20 digits long. Replacing a mark then needs no extra space, and works even if the keyspace is
+// full.
 std::string random_mark() {
   std::random_device random;
   return std::to_string(uint64_t{random()} << 32 | random() | uint64_t{3} << 62);
 }
 
-// These functions split a two-word string: a value in the hash of marks ("MARK OWNER"), or a result
-// of subject_of_updates() ("NAME CHECKSUM").
+// These return the first and the second word of a string such as "MARK OWNER", which is how a
+// table's version and owning job are stored.
 std::string before_space(const std::string& text) { return text.substr(0, text.find(' ')); }
 std::string after_space(const std::string& text) { return text.substr(text.find(' ') + 1); }
 
@@ -65,7 +67,8 @@ std::string destination_of(const kernel::Table& table) {
                                                : option(table, "path"));
 }
 
-// Returns true if the destination `wide` includes all keys of `narrow`.
+// Returns true if the Redis keys of `wide` include all those of `narrow`. Both are results of
+// destination_of(), such as "keys/PREFIX*/TABLE".
 bool includes_keys(const std::string& wide, const std::string& narrow) {
   return wide.starts_with("keys/") &&
          narrow.starts_with(wide.substr(0, std::min(wide.find('*'), wide.rfind('/') + 1)));
@@ -107,7 +110,8 @@ Result<std::string> find_key_in(Client& client, const KeyRange& keys) {
   return std::string();
 }
 
-// Returns a key that no job creates, and whose hash slot is in the range.
+// fence_off() needs a write that changes nothing, so it deletes a key that does not exist. Returns
+// a key that no job creates, and whose hash slot is in the range.
 std::string unused_key_in(int64_t first_slot, int64_t last_slot) {
   for (uint64_t number = 0;; ++number) {
     std::string key = kMarksKey + std::to_string(number);
@@ -117,7 +121,8 @@ std::string unused_key_in(int64_t first_slot, int64_t last_slot) {
   }
 }
 
-// Returns the HSET command that an error message suggests to the user for overriding a mark.
+// A user can override a failed check by editing the hash that stores the tables' versions and
+// owners. Returns the HSET command for that, for use in an error message.
 std::string set_command(const std::string& keyspace, const std::string& field,
                         const std::string& value) {
   return std::string("`HSET ") + kMarksKey + " " + field + " " + value + "`" +
@@ -146,8 +151,9 @@ KeyRange key_range_of(const kernel::Table& table) {
   if (close == std::string::npos) {
     return {};
   }
-  // Check whether the key expression begins with a string literal. `form` is the expression without
-  // spaces, and with its first literal reduced to one quote: "'user:' || id" gives "'||id".
+  // If the key expression begins with a string literal, all keys of the table have that prefix.
+  // `form` is the expression without spaces, and with its first literal reduced to one quote:
+  // "'user:' || id" gives "'||id".
   std::string form = lower_case(key.substr(0, open) + key.substr(close));
   std::erase_if(form, [](char letter) { return letter == ' ' || letter == '\n'; });
   const bool is_prefix = form == "'" || form.starts_with("'||") || form.starts_with("concat(',");
@@ -186,7 +192,8 @@ Status TableMarks::open(const std::vector<kernel::Statement>& statements, std::s
   return restore(saved);
 }
 
-// Decides which version mark, if any, protects a sink:
+// A version mark lets a job detect that its state does not match a sink's contents. This function
+// decides which mark, if any, a sink gets:
 //   - A sink whose rows are updated by key must have only one writer, so all jobs share one mark.
 //   - A sink that is appended to may have several writers, so each job has its own mark.
 //   - Other sinks need no mark, because a replay does no harm: a replayed row overwrites its own
@@ -312,16 +319,16 @@ Result<TableMarks::Changes> TableMarks::plan_claim() {
   for (auto& [name, mark] : marks_) {
     const auto fields = read_fields(mark);
     RETURN_IF_ERROR(fields);
-    // A job that starts without a checkpoint can read a source queue from any position. So the job
-    // adopts the queue's current version mark instead of checking it.
+    // A job that starts without a checkpoint has no state that a source queue could contradict. So
+    // the job adopts the queue's current version mark instead of checking it.
     if (const std::string current = before_space(fields->at(mark.field));
         mark.is_source && !has_claimed_ && !current.empty() && current != kAcceptedMark) {
       mark.before = mark.after = current;
     }
     for (const auto& [field, value] : *fields) {
       RETURN_IF_ERROR(check_owner(mark, field, value));
-      // Delete the marks of other tables whose keys overlap with ours, so that the jobs that wrote
-      // those tables cannot resume.
+      // We are about to overwrite keys of any table that overlaps with ours. Delete the version
+      // marks of such tables, so that the jobs that wrote them cannot resume.
       const std::string wanted = field == mark.field ? mark.after + " " + owner_ : "";
       if (value != wanted) {
         changes[mark.keyspace][field] = {value, wanted};
@@ -385,7 +392,7 @@ Result<TableMarks::Fields> TableMarks::read_fields(const Mark& mark) const {
 }
 
 // Fails if the table belongs to another job of the cluster, and that job is still active or could
-// still write to it. `value` is the table's entry in the hash of marks.
+// still write to it. `value` is the table's stored version and owner: "MARK OWNER".
 Status TableMarks::check_owner(const Mark& mark, const std::string& field,
                                const std::string& value) const {
   const std::string owner = after_space(value);
@@ -412,8 +419,8 @@ Status TableMarks::check_owner(const Mark& mark, const std::string& field,
     if (has_ended && assignment_ != nullptr && assignment_->worker.pool == pool) {
       return fence_off(mark, pool, name);
     }
-    // We cannot fence off the earlier job: that works only for an ended job of our own pool. Ask
-    // the user to make sure that its workers are gone, and then to clear the table's owner.
+    // A fencing token can block the earlier job's writes only if it is an ended job of our pool. So
+    // ask the user to make sure that its workers are gone, and then to clear the table's owner.
     return Status(
         Code::kPreconditionFailed,
         "a suspended worker of the earlier job " + name + " of the pool " + pool +
@@ -460,9 +467,9 @@ Result<std::string> TableMarks::find_mismatch(const Mark& mark, const Fields& fi
   }
   const bool is_new = !mark.is_restored && !has_claimed_;
   if (!is_new || !mark.keys) {
-    // A missing version mark is harmless for a new job. It is also harmless for a running job,
-    // whose state is known to be current, unless that job updates Redis keys in this table. Such
-    // keys may have been deleted or evicted along with the mark.
+    // The table's version mark is stored in a Redis hash, so it can be deleted or evicted. That is
+    // harmless for a new job, and for a running job, whose state is known to be current. But if a
+    // running job updates Redis keys in this table, those keys may have vanished with the mark.
     const bool may_be_missing = is_new || (has_claimed_ && !mark.keys);
     return std::string(
         !current.empty() ? "another run has changed it"

@@ -4,9 +4,9 @@
 //
 // Rows in a sink cannot be taken back, and a queue does not redeliver acknowledged messages. So a
 // job that started from an old savepoint, or without state, could duplicate rows, leave stale rows
-// behind, or miss messages. To detect that, each keyspace has a hash with one field per such table.
-// The field holds the table's "mark", a random number that acts as the version of its contents, and
-// the job submission that owns the table.
+// behind, or miss messages. To detect that, each keyspace has a hash with one field per sink or
+// queue that needs this protection. The field holds the table's "mark", a random number that acts
+// as the version of its contents, and the job submission that owns the table.
 //
 //   1. A job checks all of its tables before it claims any, so a refused job changes nothing. A
 //      table must have no other active owner. Its mark must equal one of the two marks in the job's
@@ -50,8 +50,8 @@ class TableMarks {
   // or empty. Call it once, before the other functions.
   [[nodiscard]] Status open(const std::vector<kernel::Statement>& statements,
                             std::string_view saved);
-  // Chooses the next mark of the table, for publish() to write: `value`, or a random number if
-  // `value` is 0. Does nothing for a table without a mark.
+  // Chooses the next mark (the version of the table's contents), for publish() to write: `value`,
+  // or a random number if `value` is 0. Does nothing for a table without a mark.
   void advance(const std::string& table, uint64_t value = 0);
   // Returns the marks, for a checkpoint.
   [[nodiscard]] std::string save() const;
@@ -65,8 +65,8 @@ class TableMarks {
     std::set<std::string> tables = {};  // several tables may name the same topic, for example
     std::string keyspace = {};
     std::string field = {};
-    // Identifies the table independently of the job's name. It is used to match the marks in a
-    // checkpoint to the tables of the current script.
+    // Identifies the table independently of the job's name. On a restore, it is used to find the
+    // table's saved version (its mark) in the checkpoint.
     std::string subject = {};
     std::string before = {};
     std::string after = {};
@@ -88,14 +88,15 @@ class TableMarks {
   // expected value.
   [[nodiscard]] Result<bool> write(const Changes& changes);
 
-  // Reads the hash field that stores this mark. Also reads the fields of other jobs' tables whose
-  // key ranges overlap with this table's.
+  // Reads the hash field that stores the table's version (its mark) and owner. Also reads the
+  // fields of other jobs' tables whose key ranges overlap with this table's.
   [[nodiscard]] Result<Fields> read_fields(const Mark& mark) const;
   [[nodiscard]] Status check_owner(const Mark& mark, const std::string& field,
                                    const std::string& value) const;
   [[nodiscard]] Status fence_off(const Mark& mark, const std::string& pool,
                                  const std::string& job) const;
-  // Returns why the job's state does not match the table, or "" if it does.
+  // Checks that the table's contents are the version that the job's restored state expects. Returns
+  // a description of the mismatch, or "".
   [[nodiscard]] Result<std::string> find_mismatch(const Mark& mark, const Fields& fields) const;
 
   const ClientOf client_of_;

@@ -83,16 +83,16 @@ void Leftovers::clean(const Jobs& started) {
 }
 
 void Leftovers::clean(const std::string& job, std::set<std::string>& submissions) {
-  // The files of the newest checkpoint and of all savepoints must be kept. Fetch the checkpoint
-  // first. Any savepoint that is too new for the list fetched next then refers to this checkpoint
-  // or a later one, so its files are not deleted.
+  // Deletes the files of the job's earlier submissions, except those of the newest checkpoint and
+  // of savepoints. Fetch the checkpoint before the list of savepoints. A savepoint that is too new
+  // for the list then refers to this checkpoint or a later one, so its files are not deleted.
   const auto newest = place_of(job, 0);
   const auto status = ask(client_, verbs::Info{job, worker_.pool}).wait();
   if (!newest.ok() || (!status.ok() && status.status().code() != Code::kNotFound)) {
     return;
   }
-  // Postpone the cleanup if the job's newest checkpoint is no longer `newest`. The job may have
-  // been resubmitted from a later checkpoint, whose files must not be deleted.
+  // Postpone the cleanup if the newest checkpoint has changed between these requests. The job may
+  // have been resubmitted from a later checkpoint, whose files must not be deleted.
   const auto still_newest = place_of(job, 0);
   if (!still_newest.ok() || *still_newest != *newest) {
     return;
@@ -121,9 +121,9 @@ void Leftovers::clean(const std::string& job, std::set<std::string>& submissions
   }
 }
 
-// Deletes the files of an old submission of a job, but keeps the files of the checkpoints in
-// `needed`. Those checkpoints are still in use as savepoints, or by a new submission that started
-// from them.
+// Each time a job is submitted, its checkpoints get a new folder. This deletes the files in an old
+// folder, except those of the checkpoints in `needed`. Those checkpoints are still in use as
+// savepoints, or by a new submission that started from them.
 bool Leftovers::clean_folder(const std::string& folder, const std::set<std::string>& needed) {
   std::vector<std::string> kept;
   for (const std::string& place : needed) {
@@ -280,7 +280,7 @@ Status Worker::start(Assignment assignment) {
   const Result<Process> process = next_.id != 0 ? std::exchange(next_, {}) : spawn();
   RETURN_IF_ERROR(process);
   say("runs " + assignment.job + " with token " + std::to_string(assignment.token));
-  // Pass all nodes that the client has discovered, since those on the command line may be gone.
+  // Give the job's process all known nodes, since those on the worker's command line may be gone.
   assignment.worker.nodes.clear();
   for (const std::string& node : client_->nodes()) {
     assignment.worker.nodes += (assignment.worker.nodes.empty() ? "" : ",") + node;

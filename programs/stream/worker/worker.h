@@ -33,7 +33,8 @@ namespace quorate::stream {
 // Returns the resident memory of a process and its descendants, excluding mapped files.
 [[nodiscard]] uint64_t memory_of(int process);
 
-// Leftovers: deletes the checkpoint files of jobs that were removed or resubmitted.
+// Leftovers: deletes the checkpoint files of jobs that were removed or resubmitted. PLACE is the
+// value of --checkpoints.
 //
 //   PLACE/pool/job/1797994830335/12-9     a checkpoint file; 1797994830335 is when the job was
 //                                         submitted, in milliseconds since 1970
@@ -57,7 +58,7 @@ class Leftovers {
  private:
   void clean(const std::string& job, std::set<std::string>& submissions);
   // Deletes the files in `folder` that the checkpoints in `needed` do not depend on. Returns true
-  // if none of those checkpoints is in the folder.
+  // if none of those checkpoints is in the folder, so that it needs no further cleanup.
   bool clean_folder(const std::string& folder, const std::set<std::string>& needed);
   // Returns the path of the file for the job's savepoint with this number, or for its newest
   // checkpoint if `savepoint` is 0. Returns "" if there is no such file.
@@ -103,7 +104,7 @@ class Worker {
   void request_jobs();
   void beat();
   void hear(const verbs::Beaten& said);
-  // Starts a spare process for the next job, if there is a free slot.
+  // If a slot is free, starts the next job's process in advance, since the engine loads slowly.
   void prepare();
   [[nodiscard]] Status start(Assignment assignment);
   // Periodically deletes the checkpoints of removed jobs.
@@ -127,8 +128,9 @@ class Worker {
   Clock::time_point prepare_again_;   // earliest time to start another spare
   std::map<uint64_t, Running> jobs_;  // by token
 
-  // The tokens of jobs that the cluster lists for this worker but that do not run here, each with
-  // the time when that was first noticed.
+  // Detects lost responses to STREAM.TAKE. Maps the token of each job that the cluster has assigned
+  // to this worker to the time since which it is missing here. After a while, the worker returns
+  // such a job to the cluster.
   std::map<uint64_t, Clock::time_point> missing_;
   Clock::time_point weigh_again_;  // time of the next memory check
   Leftovers::Jobs started_;        // jobs not yet passed to leftovers_

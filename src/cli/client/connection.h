@@ -21,7 +21,8 @@ struct Attempt {
   // certificate. Otherwise kOk.
   Code refusal = Code::kOk;
   // True if a blocking call (Call::waits) timed out or was aborted, for example because the node
-  // did not respond to probes. The client then does not reconnect to resend the call to that node.
+  // did not respond to the health checks that the client sends while it waits. The client then does
+  // not reconnect to resend the call to that node.
   bool hopeless = false;
   Answer answer;
 };

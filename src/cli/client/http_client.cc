@@ -26,7 +26,8 @@ constexpr Duration kPauseMax = Duration::millis(500);
 constexpr Duration kPausePiece = Duration::millis(50);
 // During a blocking call, the client checks at this interval that the node is still alive.
 constexpr Duration kBetweenProbes = Duration::seconds(2);
-// A node is abandoned after kSilencesMax consecutive probes have timed out.
+// The timeout of one liveness check (probe) during a blocking call. The client abandons the node
+// after kSilencesMax consecutive timeouts.
 constexpr Duration kProbeTimeout = Duration::seconds(1);
 constexpr int kSilencesMax = 3;
 constexpr std::string_view kTimeoutHeader = "Quorate-Timeout";
@@ -167,7 +168,7 @@ struct HttpClient::State {
       connection->set_hope(hope);
       const Reached before = attempt.reached;
       attempt = connection->attempt(call, timeout);
-      // The first attempt may have succeeded, even if the second one reaches no node.
+      // The request on the old connection may have taken effect, even if this retry cannot connect.
       attempt.reached = std::max(attempt.reached, before);
     }
     probe.reset();

@@ -22,8 +22,8 @@ namespace quorate::client {
 // and pins the new identity.
 class Identity {
  public:
-  // Returns the value of the header Quorate-Cluster for the next request: the pinned identity, or
-  // "any".
+  // Returns the value of the header Quorate-Cluster, which makes nodes of other clusters reject a
+  // request: the id of the expected cluster, or "any" if that is not known yet.
   [[nodiscard]] std::string wanted();
   // Records the cluster id that `node` has sent in the Quorate-Cluster header of a response.
   void learn(const Options& options, const std::string& node, std::string_view cluster);
@@ -38,9 +38,9 @@ class OtherNodes {
  public:
   Identity identity;
 
-  // Asks `node`, which has just responded, for the addresses of all nodes. This happens at most
-  // once a minute. No request is sent in the first second after this object's creation, so that
-  // short-lived commands are not slowed down.
+  // Asks `node`, which has just responded, for the addresses of all nodes, as a fallback in case
+  // the configured nodes fail. This happens at most once a minute. No request is sent in the first
+  // second after this object's creation, so that short-lived commands are not slowed down.
   void learn(const Options& options, const std::string& node);
   // Probes the next discovered node in round-robin order. Returns its address if it responds and
   // belongs to this cluster, and an empty string otherwise. Probing all nodes in one call could

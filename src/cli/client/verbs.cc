@@ -32,8 +32,9 @@ struct Given {
 };
 using Kind = Given::Kind;
 
-// Converts a request struct to a tree of `Given` values. If `is_example` is true, each list gets
-// one item with default values. drop_defaults() compares the items of a real request with it.
+// Converts a request struct to a tree of `Given` values. `is_example` is for building the tree of
+// default values, which drop_defaults() needs to omit unchanged fields. In that tree, each list
+// gets one item, which holds the defaults for all of its items.
 class GivenSink final : public verb::FieldSink {
  public:
   static Given collect(const verb::Printable& fields, bool is_example) {
@@ -278,7 +279,7 @@ Result<std::shared_ptr<Body>> parse_body(std::string text, const std::string& or
   boost::system::error_code error;
   body->tree = json::parse(body->text, error);
   if (!body->tree.is_object()) {
-    return Status(Code::kInternal, origin + " sent a response that is not JSON");
+    return Status(Code::kInternal, origin + " sent a response that is not a JSON object");
   }
   return body;
 }

@@ -96,8 +96,9 @@ struct Received : T {
     return body->tree.is_object() && body->tree.get_object().contains(field);
   }
   // These return the time since `stamp` and the time until `stamp`, measured from the moment when
-  // the node responded. That moment is derived from the response, which must therefore contain a
-  // timestamp together with its age or remaining time (Rule::age, Rule::left).
+  // the node responded. They do not use the client's clock. The node's time is computed from a
+  // timestamp in the response that comes with its age or remaining time (Rule::age, Rule::left), so
+  // the response must have such a field.
   [[nodiscard]] Duration age_of(Stamp stamp) const {
     return std::max(body->now - stamp, Duration());
   }
@@ -106,10 +107,10 @@ struct Received : T {
   }
 };
 
-// FormOf<T> is the struct into which a client decodes a response of type T. Some types declare a
-// separate struct, T::Shown, that nodes send to clients. FormOf<T> is T::Shown if that struct
-// exists and has a default constructor, and T otherwise. A T::Shown without a default constructor
-// is a read-only view. In that case, the client gets only the fields that T and T::Shown share.
+// FormOf<T> is the struct into which a client decodes a response of type T. It is usually T itself.
+// If nodes send T in a different form, T::Shown, it is that struct. The exception is a T::Shown
+// without a default constructor, which cannot be decoded into. The client then uses T, and gets
+// only the fields that both structs have.
 template <class T>
 struct FormOf : std::type_identity<T> {};
 template <class T>

@@ -64,7 +64,7 @@ constexpr Flag kImportFlags[] = {
     {"--redis-authority", "FILE", "PEM file of the CA that signed Redis's certificate"},
     kKeyspace};
 
-// Every optional field with documentation becomes a flag, except for these.
+// Each documented, optional field of a request struct becomes a command-line flag, except these.
 constexpr std::string_view kNoFlags[] = {"by", "return_previous"};
 // The help shows a placeholder after each flag, as in "--start KEY". The field's type normally
 // determines the placeholder. This table overrides it for some fields.

@@ -62,7 +62,8 @@ Strings field_expiry_command(Paging paging, const ReplyTree& page) {
   return fields.empty() ? Strings() : command;
 }
 
-// Reads one collection. After an error reply, it records the key as a failure and stops.
+// Reads one collection, such as a hash or a stream, page by page, and emits the commands that
+// recreate it. After an error reply, it records the key as a failure and stops.
 class CollectionReader {
  public:
   CollectionReader(Peer& source, Paging paging, KeySink& sink)
@@ -196,9 +197,9 @@ class CollectionReader {
           sink_.failures.emplace(
               key_, "it has a pending entry released with XNACK, which Quorate does not support");
         }
-        // Add a placeholder entry. Verification compares hashes of the emitted commands, so this
-        // XADD must look different from the XADD of a real entry with an empty field. That is the
-        // only purpose of NOMKSTREAM here.
+        // XCLAIM needs an existing entry, so add a placeholder. NOMKSTREAM only makes this command
+        // differ from the XADD of a real entry with an empty field, because a copy is verified by
+        // comparing hashes of the emitted commands.
         RETURN_IF_ERROR(emit({"XADD", key_, "NOMKSTREAM", id, "", ""}));
         RETURN_IF_ERROR(
             emit({"XCLAIM", key_, group, each.at(1).text, "0", id, "RETRYCOUNT", each.at(3).text,
@@ -262,8 +263,8 @@ class CollectionReader {
   uint64_t length_ = 0;  // the entries copied so far, without placeholders
 };
 
-// Reads the expiry times of the hash fields in `pages`, which has the first page of each key. All
-// HPEXPIRETIME commands are sent in one pipeline.
+// Collections are read in pages, and `pages` has the first page of each key. Reads the expiry times
+// of the hash fields in these pages, with one pipeline of HPEXPIRETIME commands.
 Result<std::vector<ReplyTree>> read_first_expiries(
     Peer& source, const std::vector<std::pair<Paging, int64_t>>& found,
     const std::vector<ReplyTree>& pages) {

@@ -35,7 +35,7 @@ class KeyWriter final : public KeySink {
  public:
   explicit KeyWriter(Peer& target) : target_(target) {}
   [[nodiscard]] Status add_command(const std::string& key, Strings command) override;
-  // Sends the remaining commands, and deletes the collections that were only partly written.
+  // Sends the buffered commands. If copying a collection has failed, deletes its partial copy.
   [[nodiscard]] Status finish();
 
  private:

@@ -145,9 +145,9 @@ class RedisImport {
     return note_used_databases();
   }
 
-  // Fails if the source and the target are the same database, because the import would delete each
-  // collection while reading it. The URL alone does not show that. So this writes a probe key to
-  // the target, and checks whether it appears in the source.
+  // Fails if the source and the target are the same database, which the URL alone does not show.
+  // The import deletes a collection in the target before refilling it, and would thus destroy the
+  // source. So this writes a probe key to the target, and checks whether it appears in the source.
   Status check_distinct(const Database& database) {
     const std::string probe = "quorate-import-probe:" + std::to_string(std::random_device()());
     KeyspacePeer target(session_, database.keyspace);
@@ -159,11 +159,13 @@ class RedisImport {
     RETURN_IF_ERROR(removed);
     if (found->number != 0) {
       return Status(Code::kInvalidArgument,
-                    "the URL refers to the target of the import, so nothing was copied");
+                    "the source URL refers to the target database itself, so nothing was copied");
     }
     return removed->number == 1 ? Status::success()
                                 : Status(Code::kResourceExhausted,
-                                         database.keyspace + " evicts keys, so nothing was copied");
+                                         database.keyspace +
+                                             " evicts keys, so nothing was copied; give it more "
+                                             "memory or turn off eviction");
   }
 
   // Reads which hash slots the source owns, if it is one master of a Redis Cluster. Quorate may
@@ -496,9 +498,10 @@ class RedisImport {
     return each_batch("comparing", &RedisImport::compare);
   }
 
-  // Lists the keys that exist only in Redis or only in Quorate. Even a verified key may be missing,
-  // because Quorate may have evicted it since. This runs while the user's application is stopped
-  // for the switchover, so it saves time by skipping the scan if the key counts are equal.
+  // Lists the keys that exist only in Redis or only in Quorate. Even a key that was copied and
+  // compared successfully may be missing, because Quorate may have evicted it since. This runs
+  // while the user's application is stopped for the switchover, so it saves time by skipping the
+  // scan if the key counts are equal.
   Status list_unmatched(Database& database) {
     RETURN_IF_ERROR(select(database));
     const Result<client::Answer> stats =

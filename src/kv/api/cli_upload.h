@@ -18,8 +18,8 @@ namespace quorate::cli {
 
 class Upload {
  public:
-  // `then` is an optional Unix time in milliseconds. If it is set, each key gets the TTL that it
-  // had left at that time, counted from now. If not, keys keep their absolute expiry times.
+  // By default, keys keep their absolute expiry times. If `then` (Unix milliseconds) is set, their
+  // TTLs resume from that moment: a key that had 10 s left at `then` expires 10 s from now.
   Upload(Session& session, std::string keyspace, std::optional<uint64_t> then = {});
 
   // Adds a write, {"key","value"}, or a deletion, {"key","gone":true}. A write may also have

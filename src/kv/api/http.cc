@@ -419,8 +419,8 @@ void describe_query(const std::vector<verb::FieldInfo>& fields, BoundRoute& rout
   }
 }
 
-// Generates the documentation of a JSON request body: a short example with the fields that declare
-// an example value, and a second object that has all fields.
+// Documents a JSON request body. It generates a short example with the fields that declare an
+// example value, and a second object that completes the OpenAPI schema (RouteText::body_more).
 void describe_body(const std::vector<verb::FieldInfo>& fields, BoundRoute& route) {
   std::string& example_text = route.texts.emplace_back();
   std::string& more_text = route.texts.emplace_back();
@@ -804,8 +804,8 @@ Status KvRows::txn(const Asked& asked, const Responder& responder) {
 
 namespace {
 
-// The target size of a page of a collection. It also limits /v1/kv:commands: once the replies have
-// reached this size, the commands for the remaining groups are not run.
+// The target size of a response with one page of a collection. It also limits /v1/kv:commands,
+// which runs its commands group by group, and stops once the replies have reached this size.
 constexpr uint64_t kRepliesBytes = 1 << 20;
 
 kv::Run run_in(kv::KeyspaceId keyspace, std::string_view commands) {
@@ -1044,8 +1044,8 @@ class Commanding : public std::enable_shared_from_this<Commanding> {
     pending_->group = group;
     pending_->commands = share.commands;
     // Include the client's identity, so that a long-running command can be attributed to it. Leave
-    // it out if the request has an idempotency key: a retry may come from another address, and must
-    // still encode to the same bytes.
+    // it out if the request has an idempotency key: a retry may come from another address, but
+    // deduplication requires the same command bytes.
     if (const Request& request = pending_->request; writing_.key.none()) {
       run.client = request.peer;
       run.user = request.caller == nullptr ? std::string_view() : request.caller->name();

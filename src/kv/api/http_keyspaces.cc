@@ -183,8 +183,9 @@ struct Listing {
   }
 };
 
-// Adds the Redis databases that have keys and whose names fall into this page. Their keys are
-// counted with eventual consistency, so that listing works even if data groups have no leader.
+// The Redis databases are listed like keyspaces, as "db1" to "db15". Adds those that have keys and
+// whose names fall into this page. Their keys are counted with eventual consistency, so that
+// listing works even if data groups have no leader.
 void add_databases(kv::Api& api, const std::string& after,
                    const std::shared_ptr<Listing>& listing) {
   const kv::ReadOptions options{.mode = {state::Consistency::kEventual, {}},

@@ -143,8 +143,8 @@ class WatchStream final : public EventStream<kv::Watches::Sink> {
     json.begin_object().field("type", type).field("cursor", cursor()).end_object();
     send(type, body);
   }
-  // Queues a large change without copying its shared JSON. JSON has no line feeds, so it needs no
-  // escaping in a server-sent event: the event is just a prefix, the JSON and a suffix.
+  // Queues a large change without copying its JSON, which all watches share. The JSON has no line
+  // feeds, so a server-sent event needs no escaping: it is just a prefix, the JSON and a suffix.
   void send_large(std::string_view type, const LargeChanges::Text& json, const std::string& end) {
     constexpr std::string_view kEventEnds = "\n\n";
     sent_at_ = pieces_.empty() ? Instant::never() : sent_at_;

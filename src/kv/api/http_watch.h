@@ -31,8 +31,9 @@ class LargeChanges {
   // Returns the change as a JSON object without the closing brace, so that the caller can append
   // the cursor.
   [[nodiscard]] Text json_of(GroupId group, const kv::Change& change);
-  // False if the encoded changes that are still in use have reached their memory limit. Watches
-  // then pause until slow clients have caught up or have been disconnected.
+  // The JSON of a change stays in memory while it is being sent to any client. Returns false if
+  // these texts have reached their memory limit. Watches then pause until slow clients have caught
+  // up or have been disconnected.
   [[nodiscard]] bool has_room() const { return *held_bytes_ < kHeldBytesMax; }
   void clear() { newest_.clear(); }
 

@@ -276,8 +276,8 @@ std::string_view command_error(const Job& job) {
                ? kNotAllowed
                : "ERR Unknown Redis command called from script";
   }
-  // If the cluster's format version (`level`) is at least 1, a blocking command in a script times
-  // out immediately, as in a transaction. At level 0, calling such a command is an error.
+  // A blocking command in a script times out immediately, as in a transaction. While the cluster's
+  // format version (`level`) is still 0, calling it is an error, as in older releases.
   const bool times_out =
       (command->flags & kBlocking) != 0 && job.call.session.level >= kLevel1.number();
   if (!times_out && (command->flags & kNoScript) != 0) {

@@ -10,8 +10,8 @@
 namespace quorate::redis::lua {
 namespace {
 
-// Appends an integer of `size` bytes. The struct library allows sizes above 8; the extra bytes are
-// written as zeros, and ignored on reading.
+// Appends an integer of `size` bytes. Lua's struct library allows sizes above 8; the extra bytes
+// are written as zeros, and ignored on reading.
 void add_integer(Text& text, uint64_t number, size_t size, bool is_big_endian = true) {
   for (size_t at = 0; at < size; ++at) {
     const size_t place = is_big_endian ? size - 1 - at : at;
@@ -226,12 +226,14 @@ int unpack_messages(lua_State* lua, int64_t limit, int64_t offset) {
 
 // ---- struct -------------------------------------------------------------------------------------
 
-// Parses the format string in the first argument, item by item.
+// Parses the format string of the Lua library struct, such as ">I2s", item by item. The string is
+// the Lua function's first argument.
 class Format {
  public:
   explicit Format(lua_State* lua) : lua_(lua), at_(luaL_checkstring(lua, 1)) {}
 
-  // Advances to the next item that occupies bytes. `offset` is the end of the previous item.
+  // Advances to the next format item that occupies bytes, past options such as ">". `offset` is the
+  // end of the previous item in the packed data.
   bool next(size_t offset) {
     while (Sandbox::of(lua_).work(2), *at_ != '\0') {
       letter = *at_++;

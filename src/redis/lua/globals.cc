@@ -75,7 +75,7 @@ bool unwrap(lua_State* lua) {
   if (!lua_istable(lua, 1) || luaL_getmetafield(lua, 1, "__newindex") == 0) {
     return false;
   }
-  // A proxy's __newindex is refuse_change(). Scripts cannot obtain that function to fake a proxy.
+  // Recognize a proxy by its __newindex. Scripts cannot obtain refuse_change() to fake one.
   const bool is_proxy = lua_tocfunction(lua, -1) == refuse_change;
   lua_pop(lua, 1);
   if (is_proxy) {

@@ -42,7 +42,8 @@ struct Job {
   std::vector<Interpreter::Function> functions = {};
   size_t described_bytes = 0;
 
-  // Scratch buffers. They live here because a longjmp would skip the destructors of locals.
+  // Scratch buffers. They cannot be local variables, because Lua raises errors with longjmp, which
+  // skips destructors.
   std::vector<std::string_view> words = {};
   std::string text = {};
   std::string place = {};  // the location of an error: "@user_script:1"

@@ -13,7 +13,7 @@ namespace {
 constexpr int kPatternDepthMax = 200;
 constexpr size_t kNoMatch = std::string_view::npos;
 
-// True if the byte is in the character class %letter.
+// True if the byte is in the Lua character class named by `letter`, such as %d for 'd'.
 bool is_in_class(unsigned char byte, unsigned char letter) {
   const auto is = [&](int holds) { return (holds != 0) == (letter >= 'a'); };
   switch (lower_case_of(static_cast<char>(letter))) {
@@ -55,7 +55,7 @@ bool is_in_item(unsigned char byte, std::string_view item) {
 
 class Matcher {
  public:
-  // REQUIRES: a zero byte follows the subject, as in every Lua string.
+  // `subject` is the string to search. REQUIRES: a zero byte follows it, as in every Lua string.
   Matcher(lua_State* lua, std::string_view subject)
       : lua_(lua), sandbox_(Sandbox::of(lua)), subject_(subject) {}
 

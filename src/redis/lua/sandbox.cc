@@ -26,9 +26,9 @@ constexpr int kInstructionsPerCoroutineHook = 1;
 // string or table, for example to compare two strings. The largest allocation so far bounds that
 // work, so each instruction counts as 1 + largest allocation / kBytesPerInstructionTick ticks.
 constexpr size_t kBytesPerInstructionTick = 2048;
-// After a large allocation, the hook that counts instructions runs more often, which would slow
-// down later scripts too. So if an allocation exceeds this size, the Lua state is discarded when
-// the script ends.
+// The Lua state is normally reused for later scripts. But after a large allocation, the hook that
+// counts instructions runs more often, which would slow those scripts down. So if an allocation
+// exceeds this size, the state is discarded when the script ends.
 constexpr size_t kKeptBlockBytesMax = 1024 * 1024;
 // The timeout of FUNCTION LOAD, several tenths of a second. It is measured by counting yield
 // points, which are the periodic checks of whether a script should yield.
@@ -207,7 +207,8 @@ void* Sandbox::allocate(void* sandbox, void* old, size_t old_size, size_t size) 
   self.bytes_ += size - old_size;
   if (self.state_ != nullptr && (size > self.largest_ || self.bytes_ > self.collect_at_)) {
     self.largest_ = std::max(self.largest_, size);
-    // Run the hook at the next instruction, to adjust its interval or to collect garbage.
+    // Our debug hook adapts its interval to the largest allocation, and collects garbage when the
+    // heap is large. Make it run at the next instruction.
     lua_sethook(self.state_, hook, kHookMask, 1);
   }
   Block* block = old == nullptr ? nullptr : static_cast<Block*>(old) - 1;

@@ -55,8 +55,8 @@ class Sandbox {
   // Like luaL_loadbuffer(), but never loads bytecode. On failure, returns false and leaves the
   // error message on the Lua stack.
   [[nodiscard]] bool compile(lua_State* lua, std::string_view code, const char* name);
-  // Must be called before a script creates a coroutine, so that the coroutine's work is counted.
-  // Makes the debug hook of `lua` run at every instruction; the coroutine inherits that setting.
+  // A script's work is counted in a Lua debug hook, which a new coroutine inherits. This makes the
+  // hook of `lua` run at every instruction. Call it before a script creates a coroutine.
   static void prepare_coroutine(lua_State* lua);
 
   [[nodiscard]] Job& job() const { return *job_; }
@@ -84,8 +84,8 @@ class Sandbox {
   size_t bytes_ = 0;
   size_t largest_ = 0;  // the largest block that the state has ever allocated
   size_t collect_at_ = 0;
-  // The allocations that, judging by their size, may be the hash part of a large Lua table.
-  // check_hash_collisions() inspects them.
+  // A Lua table with many colliding keys could stall the event loop. So check_hash_collisions()
+  // inspects these allocations, which have the size of the hash part of a large table.
   std::vector<std::string_view> hash_parts_;
 
   Job* job_ = nullptr;

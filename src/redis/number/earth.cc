@@ -24,8 +24,8 @@ struct Axis {
   double reach;
   int level;
 
-  // Returns the index of the strip that contains `degrees`. Exactly +reach gives 2^level, which is
-  // one past the last strip.
+  // Returns the index of the strip (grid row or column) that contains `degrees`. The upper end of
+  // the axis, +reach, gives 2^level, which is one past the last strip.
   [[nodiscard]] uint32_t strip_of(Score degrees) const {
     return static_cast<uint32_t>(std::ldexp((degrees.value() + reach) / (2 * reach), level));
   }
@@ -48,8 +48,8 @@ struct Extent {
   Score center;
   double half;
 
-  // True if this extent fits into three adjacent strips (rows or columns of the geohash grid): the
-  // strip that contains `center`, and one on each side.
+  // A search covers 3 x 3 cells of the geohash grid. Returns true if that is enough on this axis:
+  // the extent fits into the row or column that contains `center`, plus one on each side.
   [[nodiscard]] bool fits(Axis axis) const {
     const uint32_t strip = axis.strip_of(center);
     return !(axis.end_of(axis.beside(strip, 1)) < center.value() + half ||

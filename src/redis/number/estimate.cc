@@ -7,8 +7,9 @@
 namespace quorate::redis {
 namespace {
 
-// sigma() and tau() are the correction terms from Ertl's paper (see estimate.h), for registers that
-// are zero and for those at their maximum. Each series is summed until the sum stops changing.
+// sigma() and tau() are the HyperLogLog correction terms from Ertl's paper (see estimate.h), for
+// registers that are zero and for those at their maximum. Each series is summed until the sum stops
+// changing.
 double sigma(double share) {
   double sum = share;
   for (double weight = 1, before = -1; sum != before; weight *= 2) {

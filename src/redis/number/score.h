@@ -25,7 +25,7 @@ class Score {
     kSortKey,  // SORT: like kBound, but rejects overflow and underflow
   };
   [[nodiscard]] static std::optional<Score> parse(std::string_view text, Syntax syntax = kValue);
-  // The cost of parse(), for Call::maybe_yield().
+  // The CPU cost of parse(), in the steps that Call::maybe_yield() charges to a command.
   [[nodiscard]] static uint64_t steps_to_parse(std::string_view text) {
     return 1 + text.size() / 16;
   }
@@ -35,8 +35,8 @@ class Score {
   [[nodiscard]] static Score from_bytes(std::string_view bytes);
 
   Score() = default;  // zero
-  // Only code in this folder may use the following constructor and value(), so that no
-  // floating-point arithmetic on scores happens elsewhere.
+  // All replicas must compute identical scores, so floating-point arithmetic is confined to this
+  // folder. No other code may use the following constructor and value().
   explicit Score(double value) : value_(value) {}
   [[nodiscard]] double value() const { return value_; }
 

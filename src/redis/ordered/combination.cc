@@ -38,7 +38,8 @@ class Combination {
     uint64_t count;
     Score weight = Score::of(1);
 
-    // Returns the weighted score, given the value of a member's row.
+    // Returns a member's score times the weight. `value` is the encoded score. It is empty for a
+    // member of a plain set, whose score is 1.
     [[nodiscard]] Score weighted(std::string_view value) const {
       return value.empty() ? weight : weight * Score::from_bytes(value);
     }

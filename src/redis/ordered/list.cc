@@ -387,10 +387,11 @@ void List::replace(const Blocks& block, const Elements& elements) {
   }
 }
 
-// Returns an unused sort position between `position` and the next row. If no position is free
-// there, the next n rows are moved apart evenly, where n is the smallest count that yields gaps
-// larger than n. This choice keeps the amortized cost low (Dietz and Sleator, "Two algorithms for
-// maintaining order in a list").
+// The inner blocks of a list are stored as rows, sorted by a numeric position. To insert a block,
+// this function returns an unused position between `position` and the next row. If no position is
+// free there, the next n rows are moved apart evenly, where n is the smallest count that yields
+// gaps larger than n. This choice keeps the amortized cost low (Dietz and Sleator, "Two algorithms
+// for maintaining order in a list").
 List::Position List::free_position_after(Position position) {
   std::vector<std::pair<std::string, std::string>> moved;
   Position gap = kGap;  // used if the loop reaches the end of the list

@@ -176,7 +176,8 @@ uint64_t Bound::rank_in(const SortedSet& set, By by) const {
   return low;
 }
 
-// A range given by two arguments. The first is the bound where the iteration begins.
+// A range given by two arguments. Iteration begins at the first, so for a reverse range, as in
+// ZREVRANGEBYSCORE, the upper bound comes first.
 class Range {
  public:
   Range(const Call& call, size_t at, By by, End from = End::kFirst)

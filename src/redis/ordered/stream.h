@@ -122,8 +122,9 @@ class Stream : public Collection {
  private:
   friend class Group;
   [[nodiscard]] std::vector<Entry> decode(std::string_view block) const;
-  // Replaces the contents of the block at the cursor `row` with `entries`. An invalid cursor stands
-  // for the newest block (last_block_), which has no row of its own.
+  // Entries are stored in blocks, each in its own table record (row). This replaces the contents of
+  // the block at `row` with `entries`. An invalid cursor stands for the newest block (last_block_),
+  // which is stored in the key's own value.
   void replace(const Rows::Cursor& row, std::span<const Entry> entries);
 
   const Rows blocks_ = rows("e");
@@ -154,7 +155,7 @@ class Group {
  public:
   Group(Stream& stream, std::string_view name);
 
-  // Stores the fields `last_id` and `read`. Creates the consumer group if it does not exist.
+  // Stores the last delivered id and the entries-read counter. Creates the group if it is new.
   void save();
   void destroy();
   // Sets the consumer's seen-time to now, and with `is_active` also its active-time (see XINFO).

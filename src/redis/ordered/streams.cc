@@ -293,7 +293,7 @@ void xgroup_delconsumer(Call& call) {
 
 // ---- XINFO --------------------------------------------------------------------------------------
 
-// Writes an array with one element for each of the first `max` rows.
+// Writes an array to the reply, by calling `write` for each of the first `max` records in `rows`.
 void write_rows(Call& call, const Rows& rows, uint64_t max, const auto& write) {
   const uint64_t count = std::min(rows.size(), max);
   call.reply.array(count);

@@ -86,9 +86,9 @@ Word word_at(Call& call, std::string_view value, Span span) {
   return word;
 }
 
-// If the cluster's format version (`level`) is at least 1, BITCOUNT and BITPOS validate their range
-// before they look up the key, as in Redis 7.4. So an invalid range is an error even if the key is
-// missing.
+// As in Redis 7.4, BITCOUNT and BITPOS validate their range before they look up the key, so an
+// invalid range is an error even if the key is missing. Older releases did not, and all replicas
+// must agree, so this applies only once the cluster's format version (`level`) is at least 1.
 void bitcount(Call& call) {
   if (call.session.level >= kLevel1.number() && call.size() > 2) {
     Call::require(call.size() == 4 || call.size() == 5, kSyntaxError);

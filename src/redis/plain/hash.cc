@@ -147,7 +147,7 @@ void Hash::find_gaps() {
       gaps_.push_back(rows(kMemberTag).rank(member_row(at.name().substr(sizeof(uint64_t)))));
       std::ranges::push_heap(gaps_);
     }
-    // Unlike std::sort, a heapsort can yield between its steps.
+    // Unlike std::sort, a heapsort can yield to the event loop between its steps.
     for (auto end = gaps_.end(); end != gaps_.begin(); --end) {
       call().maybe_yield(1);
       std::pop_heap(gaps_.begin(), end);

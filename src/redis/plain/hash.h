@@ -30,7 +30,7 @@ class Hash : public Collection {
   bool put(std::string_view name, std::string_view value, Ttl ttl = Ttl::kRemove);
   bool erase(std::string_view name);
   // Sets the expiry time of a field; Stamp::never() removes its TTL. REQUIRES: the field exists,
-  // and the time is a whole millisecond in the future.
+  // and the time is in the future and a multiple of one millisecond.
   void set_expiry(std::string_view name, Stamp expiry);
   // Erases expired fields, the earliest first, up to a limit. Returns false if there are none.
   bool remove_expired();
@@ -70,7 +70,8 @@ class Hash : public Collection {
 
   bool is_small_;
   bool has_changed_ttls_ = false;
-  // For visit_at(): the number of live fields before each expired field, in ascending order.
+  // visit_at() must skip the expired fields that are still stored. For each of them, this has the
+  // number of live fields before it, in ascending order.
   std::vector<uint64_t> gaps_;
 };
 

@@ -31,7 +31,7 @@ constexpr size_t kHeaderBytes = 16;
 constexpr size_t kDenseBytes = kHeaderBytes + kRegisters * 6 / 8;
 constexpr size_t kSparseBytesMax = 3'000;
 constexpr uint8_t kSparseRankMax = 32;
-// The cost of one pass over all registers, in steps of the command's Budget.
+// How much one pass over all registers counts towards a command's work limit (Budget).
 constexpr uint64_t kStepsPerSketch = 512;
 
 // MurmurHash64A with Redis's seed.
@@ -114,7 +114,7 @@ class Sketch {
     }
   }
 
-  // Raises a register to `wanted.rank`. Returns true if the register has changed.
+  // Sets register `wanted.index` to `wanted.rank` if that is larger. Returns true if it changed.
   bool raise(Register wanted) {
     uint8_t& rank = ranks_[wanted.index];
     return std::exchange(rank, std::max(rank, wanted.rank)) < wanted.rank;

@@ -174,9 +174,9 @@ void object_idletime(Call& call) {
   call.reply.null();
 }
 
-// Implements OBJECT FREQ. Each replica has its own LFU counters, so a counter can be returned only
-// if a single node executes the command: in a read, or in speculative execution on the leader.
-// Inside a write that every replica executes, the command fails, because the results would differ.
+// Implements OBJECT FREQ. Each replica has its own LFU counters, so the command works only where a
+// single node executes it: as a plain read, or in a Lua script, which only the leader runs. It
+// fails in a transaction that every replica executes, because the results would differ.
 void object_freq(Call& call) {
   const View& view = call.session.view;
   const bool is_lfu = setting_of(view, kPolicySetting).ends_with("lfu");

@@ -39,8 +39,8 @@ Stamp expiry_of(const Call& call, const Ttl& ttl, Stamp current) {
 
 bool is_internal(const Call& call) { return (call.command.flags & kInternal) != 0; }
 
-// Adds a key's data to the reply of an internal _KV.* command. Unlike the reply of a public KV.*
-// command, this reply has all fields of the key, and the expiry time is in microseconds.
+// Adds a key's data to the reply of a _KV.* command, which the HTTP and embedded APIs use
+// internally. Unlike a public KV.* reply, it has all fields, and the expiry time in microseconds.
 void write_whole_key(const Key& key, bool with_value, Reply& reply) {
   if (!key.found) {
     return reply.null();
@@ -110,8 +110,8 @@ void kv_put(Call& call) {
   }
 }
 
-// KV.GET key [NOVALUE]. The reply reports a staleness of 0, because a transaction or script always
-// reads the newest state.
+// KV.GET key [NOVALUE]. A client's standalone KV.GET has its own handler (send_get), so this one
+// serves transactions and scripts. They always read the newest state, so the staleness is 0.
 void kv_get(Call& call) {
   const bool with_value = options_from(call, 2, KvOptions::kNoValue).with_value;
   const Key key = with_value ? call.find_string(call[1]) : call.find(call[1]);
@@ -137,8 +137,8 @@ void kv_del(Call& call) {
   }
 }
 
-// KV.INCR key number [options]. Without a TTL option, KV.INCR keeps the TTL, and the internal
-// _KV.INCR removes it.
+// KV.INCR key number [options]. Without a TTL option, KV.INCR keeps the key's TTL. The internal
+// variant _KV.INCR, which the HTTP and embedded APIs use, removes the TTL in that case.
 void kv_incr(Call& call) {
   const int64_t delta = call.integer(2);
   Ttl ttl = options_from(call, 3, KvOptions::kTtl).ttl;

@@ -43,8 +43,8 @@ namespace {
 
 // ---- several sets -------------------------------------------------------------------------------
 
-// A callback for each member of a union, intersection or difference. It receives the member's row
-// name (its hash, then the member), and returns false to stop.
+// A callback for each member of a union, intersection or difference. `row` is the name under which
+// a set stores the member: its hash, followed by the member. The callback returns false to stop.
 using TakeRow = std::function<bool(std::string_view row)>;
 using Sets = std::deque<Set>;
 
@@ -75,7 +75,7 @@ class Merge {
 
   [[nodiscard]] bool valid() const { return !heap_.empty(); }
   [[nodiscard]] std::string_view row() const { return heap_.front().at.name(); }
-  // Skips, in every set, the members whose row names sort before `wanted`.
+  // Advances every set to the first member whose stored name (hash, then member) is >= `wanted`.
   void skip_to(std::string_view wanted) {
     while (valid() && row() < wanted) {
       std::ranges::pop_heap(heap_, is_later);

@@ -24,7 +24,8 @@ class Set : public Members {
   bool erase(std::string_view member);
 
   [[nodiscard]] bool has(std::string_view member) const { return find(member).has_value(); }
-  // Returns the members in ascending order if Redis would use an intset, otherwise an empty vector.
+  // Redis returns a small set of integers (an intset) in ascending order, and clients rely on that.
+  // Returns the sorted members if this is such a set, and otherwise an empty vector.
   [[nodiscard]] std::vector<int64_t> integers();
 };
 

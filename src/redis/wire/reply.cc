@@ -10,7 +10,8 @@ namespace quorate::redis {
 namespace {
 
 constexpr int kResp3 = 3;
-// The size that Reply::weight() counts for an error, regardless of its text.
+// Each error counts as this many bytes towards the size limit of a reply. All replicas must compute
+// the same size, but error texts may differ between releases.
 constexpr size_t kErrorWeight = 64;
 
 }  // namespace

@@ -28,7 +28,8 @@
 
 namespace quorate::resp {
 
-// Identifies the slot of a future reply.
+// Commands may finish in any order, but their replies must be sent in command order. A Ticket
+// identifies the position (slot) that is reserved for a future reply.
 using Ticket = uint64_t;
 
 // The statistics of one command's calls.
@@ -141,14 +142,14 @@ class Connection final : public listener::Connection {
   void set_known(bool known);
 
   [[nodiscard]] size_t in_flight() const { return static_cast<size_t>(next_ - head_); }
-  // Returns the range [first, second) of the tickets in flight.
+  // Returns the range [first, second) of the tickets whose replies are not in the output yet.
   [[nodiscard]] std::pair<Ticket, Ticket> open_tickets() const { return {head_, next_}; }
   // True if the client has too many unread replies. The reply for `ticket`, and all later ones,
   // should not be produced until the client has read some.
   [[nodiscard]] bool is_congested(Ticket ticket) const;
   using listener::Connection::is_closed;
-  // True if the client has disconnected while one of its commands is deferred. The socket is not
-  // read during that time, so this polls it explicitly.
+  // True if the client has disconnected while one of its commands waits for earlier ones to finish.
+  // The socket is not read during that time, so this polls it explicitly.
   [[nodiscard]] bool has_left_unnoticed() { return held_ && has_peer_left(); }
   [[nodiscard]] int protocol() const { return protocol_; }
   // True if the current command was a line of words instead of an array.
@@ -206,8 +207,8 @@ class Connection final : public listener::Connection {
   Skip skip_ = Skip::kNone;
   bool is_known_ = true;
   bool muted_ = false;
-  // The session has deferred the current command (kLater). Its arguments point into the input
-  // buffer, so that buffer must not move.
+  // True while the current command must wait for an earlier one to finish (kLater). Its arguments
+  // point into the input buffer, so that buffer must not move.
   bool held_ = false;
 
   std::vector<Slot> slots_;  // a ring; its size is a power of two, or zero

@@ -34,7 +34,7 @@ class Parser {
     size_t request_bytes = limits::kRequestBytesMax;
     size_t inline_bytes = limits::kRespInlineBytesMax;
     int64_t arguments = limits::kRespArgumentsMax;
-    // True if the client has logged in. As in Redis, this affects the error texts.
+    // True if the client has logged in. If not, length errors say "unauthenticated", as in Redis.
     bool is_known = true;
   };
   enum class Outcome : uint8_t {

@@ -55,9 +55,9 @@ void ReplySink::write(const verb::Printable& answer, std::string_view only, Repl
   }
 }
 
-// Removes an unwanted field from a reply that must contain only the field `only_`. Unwanted
-// top-level fields are first written as usual and then removed here, so that the functions that
-// write a field need no special case.
+// Some commands reply with only one field of their result (`only_`). The other top-level fields are
+// first written as usual and then removed here, so that the functions that write a field need no
+// special case.
 void ReplySink::take_back_unwanted() {
   if (unwanted_ != kNone) {
     reply_.out().resize(unwanted_);

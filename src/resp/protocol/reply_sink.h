@@ -37,7 +37,8 @@ class ReplySink final : public verb::FieldSink {
   [[nodiscard]] bool omits() const override { return false; }
 
  private:
-  // An open object. Its fields are counted, and its header is inserted when it ends.
+  // An object that is being written. A RESP map starts with its number of fields, so the header is
+  // inserted only when the object ends.
   struct Level {
     size_t begin = 0;  // the offset of its first field in the reply
     size_t fields = 0;

@@ -20,9 +20,9 @@ class Session {
     kLater,  // nothing was done; the command is offered again when a reply is finished
   };
   virtual ~Session() = default;
-  // Handles one command. The arguments are only valid during the call. The session may return
-  // kLater only while another command is in flight, because that command's completion triggers the
-  // retry.
+  // Handles one command. The arguments are only valid during the call. The session may postpone the
+  // command (kLater) only while another command is in flight, because that command's completion
+  // triggers the retry.
   [[nodiscard]] virtual Taken take_command(Arguments arguments) = 0;
   // Called when the connection has no more commands to offer for now. The session should then send
   // the commands that it has batched. Returns true if it has sent any, and so may accept more.

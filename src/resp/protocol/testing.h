@@ -76,7 +76,8 @@ class TestStream final : public listener::Stream {
   [[nodiscard]] size_t unacknowledged() override { return wire_->on_the_way.size(); }
   [[nodiscard]] std::string peer() const override { return "192.0.2.1:4000"; }
 
-  // Completes the pending read or write if it now can. Call it after changing the Wire.
+  // Completes the server's pending read or write, if possible. Call it after changing the state of
+  // the fake socket (Wire).
   void pump() {
     if (read_ && (wire_->closed || wire_->hung_up || !wire_->said.empty())) {
       const size_t size = std::min(into_.size(), wire_->said.size());

@@ -6,7 +6,8 @@
 //
 // Durations are in milliseconds. A bool is set by its name alone; an optional bool takes YES or NO.
 // For name-value pairs and optional lists, the keyword is repeated before each item, as in "HEADER
-// a 1 HEADER b 2". An item that is a struct begins with the number of its words:
+// a 1 HEADER b 2". An item that is a struct begins with the number of its words. Here, the first
+// STEP has the five words "visits BUSY 40 BUSY 38":
 //
 //   STREAM.COMPLETE ... STEP 5 visits BUSY 40 BUSY 38 STEP 3 pages INPUTS 0
 #pragma once

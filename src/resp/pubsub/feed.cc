@@ -242,8 +242,8 @@ void Feed::deliver(GroupId group, Revision after, const kv::Trailed& page) {
   }
 }
 
-// Calls on_gap() for each listener that has missed changes. Also runs the reach() callbacks of each
-// listener that has now received the revision that it was waiting for.
+// Calls on_gap() for each listener that has missed changes. Also notifies the listeners that wait
+// for a revision (see reach()) and have now received it.
 void Feed::report(GroupId group) {
   const auto& followers = sources_[group].followers;
   for (size_t at = 0; at < followers.size(); ++at) {

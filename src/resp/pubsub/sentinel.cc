@@ -24,9 +24,10 @@ std::string address_of(const NodeView& node) { return node.host + " " + std::to_
 
 }  // namespace
 
-// Normally the leader is reported as the master. If it is unknown or clients cannot use it, this
-// node reports itself, provided that it reaches a leader or a majority. New clients then connect
-// and wait for the election, instead of failing.
+// Sentinel clients expect a single master. Normally that is the leader of the group that has hash
+// slot 0. If the leader is unknown or clients cannot use it, this node reports itself, provided
+// that it reaches a leader or a majority. New clients then connect and wait for the election,
+// instead of failing.
 const NodeView* Sentinel::master(const ClusterView& view) {
   const GroupId home = backend_.kv.group_of_slot({}, 0);
   const auto found = std::ranges::find(view.slots, home, &SlotsView::group);

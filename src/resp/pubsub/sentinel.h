@@ -27,7 +27,7 @@ class Sentinel {
   [[nodiscard]] const std::vector<std::string>& names() const { return names_; }
   // Returns the master, or null if this node is cut off from the majority.
   [[nodiscard]] const NodeView* master(const ClusterView& view);
-  // Returns the description of each master for INFO.
+  // Returns one line of INFO for each master name in names().
   [[nodiscard]] std::vector<std::string> describe_masters();
   // Starts periodic checks of the nodes that clients were given as the master. If such a node has
   // died, a failover is announced. The checks continue as long as any client is subscribed.

@@ -49,7 +49,8 @@ bool is_for_invalidations(std::string_view topic) {
   return kind_of(topic) == Subscription::kChannel && name_in(topic) == kInvalidations;
 }
 
-// Returns the entries of this kind in a set or map of topics.
+// Returns the entries of this kind in a set or map of topics. A topic is a channel name or a
+// pattern, prefixed with the letter of its kind.
 auto all_of_kind(auto& topics, Subscription kind) {
   const char letter = static_cast<char>(kind);
   return std::ranges::subrange(topics.lower_bound(std::string(1, letter)),
@@ -296,8 +297,9 @@ void Subscribers::remove_from_topic(Subscriber& subscriber, const std::string& t
   }
 }
 
-// Records a change in the topic's number of subscribers. Returns true if the new count must be
-// written to the Raft groups.
+// The Raft groups store each node's number of subscribers per topic, so that PUBLISH can count its
+// receivers. Records a change in the topic's number of subscribers. Returns true if the new count
+// must be written to the Raft groups.
 bool Subscribers::update_count(kv::KeyspaceId keyspace, const std::string& topic,
                                bool is_increase) {
   if (is_local(topic)) {
@@ -305,8 +307,9 @@ bool Subscribers::update_count(kv::KeyspaceId keyspace, const std::string& topic
   }
   Audience& audience = audiences_[keyspace];
   if (audience.subscriptions == nullptr) {
-    // Mix in the node's id, because nodes that start at about the same time may draw the same
-    // random numbers, and the listener id must be unique in the cluster.
+    // The Raft groups store this node's subscriptions under a listener id, which must be unique in
+    // the cluster. Mix in the node's id, because nodes that start at about the same time may draw
+    // the same random numbers.
     const uint64_t listener = mix64(backend_.random() + topology_.view().self.value());
     audience.subscriptions = std::make_unique<Subscriptions>(
         backend_, feed_, keyspace, listener,
@@ -392,9 +395,10 @@ void Subscribers::tick() {
   }
 }
 
-// Sends the heartbeats that keep this node's subscriptions alive in each keyspace. Stops listening
-// to a keyspace that has no subscribers left. If this node may have missed messages of a keyspace,
-// disconnects that keyspace's subscribers and stops listening to it.
+// This node's subscriptions are stored in the Raft groups of each keyspace, and expire without
+// heartbeats. Sends those heartbeats. Stops listening to a keyspace that has no subscribers left.
+// If this node may have missed messages of a keyspace, disconnects that keyspace's subscribers and
+// stops listening to it.
 void Subscribers::renew_audiences() {
   std::vector<kv::KeyspaceId> ended;
   for (auto& [keyspace, audience] : audiences_) {
@@ -412,8 +416,8 @@ void Subscribers::renew_audiences() {
     const size_t before = members_.size();
     close_audience(keyspace, nullptr);
     report_dropped(before - members_.size(),
-                   "this node has missed messages or cannot reach a leader, or the keyspace was "
-                   "dropped or restored");
+                   "this node may have missed messages, for example because it cannot reach a "
+                   "leader or because the keyspace was dropped or restored");
   }
 }
 

@@ -136,7 +136,8 @@ class Subscribers {
   using Members = std::map<uint64_t, Subscriber*>;  // by the id of the connection
   struct Topic {
     Members members;
-    // The number of subscribers without a pending UNSUBSCRIBE. The Raft groups store this count.
+    // The number of subscribers without a pending UNSUBSCRIBE. The Raft groups store this count, so
+    // that PUBLISH can return the number of receivers.
     size_t staying = 0;
     std::optional<Glob> pattern;
   };
@@ -148,7 +149,7 @@ class Subscribers {
     std::unique_ptr<Subscriptions> subscriptions;
   };
 
-  // True if only this node publishes on the topic.
+  // True if only this node publishes on the topic: Sentinel events and tracking invalidations.
   [[nodiscard]] bool is_local(std::string_view topic) const;
   void change(Subscriber& subscriber, Subscriber::State state, Kind kind, Arguments names,
               Ticket ticket);

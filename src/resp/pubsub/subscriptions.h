@@ -30,7 +30,8 @@ class Subscriptions final : private Feed::Listener {
                 OnMessage on_message);
   ~Subscriptions() override;
 
-  // Sets the number of subscribers of a topic (subscribers.h).
+  // Sets how many clients of this node are subscribed to `topic`, a channel or pattern
+  // (subscribers.h).
   void set(const std::string& topic, size_t count);
   // Calls `done` when all groups have stored the counts from set(), and all messages that were
   // published earlier have been delivered.
@@ -38,8 +39,9 @@ class Subscriptions final : private Feed::Listener {
   void when_written(UniqueFunction<void(const Revisions&)> done);
   // Sends a heartbeat to each group, which keeps the subscriptions alive. Call it every second.
   void renew();
-  // Asks the groups to remove this node's subscriptions. Copies of `keep` are held until all groups
-  // have answered, so its deleter can serve as a completion callback.
+  // Removes this node's subscriptions from the Raft groups that store them. Copies of `keep` are
+  // held until all groups have responded, so the deleter of `keep` can serve as a completion
+  // callback.
   void forget(const std::shared_ptr<void>& keep);
 
   [[nodiscard]] size_t batches() const { return batches_.size(); }

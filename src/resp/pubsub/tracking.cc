@@ -14,8 +14,9 @@ constexpr size_t kTrackedBytes = 96;
 constexpr size_t kInvalidationBytesMax = 4 * 1024 * 1024;
 // A client that receives invalidations is disconnected if its unread output exceeds this size.
 constexpr size_t kTrackerOutputBytesMax = 32 * 1024 * 1024;
-// For NOLOOP, this many of a client's latest writes are remembered. If the change from an older
-// write arrives late, the client gets an unnecessary but harmless invalidation.
+// With NOLOOP, a client gets no invalidations for its own writes. To recognize them, this many of
+// its latest writes are remembered. If the change from an older write arrives late, the client gets
+// an unnecessary but harmless invalidation.
 constexpr size_t kOwnWritesMax = 256;
 constexpr Duration kTrackingTick = Duration::seconds(1);
 
@@ -76,8 +77,9 @@ void Tracker::invalidate(const std::string& message, std::string_view key) {
   state_ = std::max(state_, State::kPending);
 }
 
-// An expiry always causes an invalidation, even with NOLOOP. The client's write may have removed
-// the expired key as a side effect, but the client does not know that.
+// An expiry always causes an invalidation, even with NOLOOP, which hides the client's own changes.
+// The client's write may have removed the expired key as a side effect, but the client does not
+// know that.
 bool Tracker::invalidate_change(const std::string& message, GroupId group,
                                 const kv::Change& change) {
   const bool may_be_own = options_.is_noloop && change.kind != kv::Change::Kind::kExpire;
@@ -235,8 +237,9 @@ void Tracking::stop(uint64_t connection) {
   }
 }
 
-// Runs periodically. It rechecks the rights of idle tracking clients, and stops following the
-// groups' changes when no tracking client is left.
+// Runs periodically. An idle client still receives invalidations, so this function rechecks the
+// clients' access rights. It also stops following the groups' changes when no tracking client is
+// left.
 void Tracking::tick() {
   has_timer_ = !trackers_.empty() || starting_ > 0;
   if (has_timer_) {
@@ -325,9 +328,9 @@ void Tracking::on_change(GroupId group, kv::KeyspaceId keyspace, const kv::Chang
       flush_soon(id);
     }
   }
-  // Flush as soon as the Feed has delivered this page of changes, instead of in the next iteration
-  // of the event loop. A client then gets the invalidation for a write before the replies to any
-  // later commands.
+  // Changes arrive from the group in batches. Flush at the end of this batch, instead of in the
+  // next iteration of the event loop. A client then gets the invalidation for a write before the
+  // replies to any later commands.
   if (was_idle && !due_.empty()) {
     feed_.reach(group, change.revision, *this, [this] { flush(); });
   }

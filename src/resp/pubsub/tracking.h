@@ -55,8 +55,8 @@ class Tracker {
       : connection_(connection), scope_(scope), keyspace_(scope.keyspace()) {}
 
   void set_options(Options options);
-  // Records a CLIENT CACHING, which applies to the next read. `command` is its sequence number
-  // among the commands of the connection.
+  // Records a CLIENT CACHING, which applies to the next read. A connection numbers its commands,
+  // and `command` is the number of the CLIENT CACHING.
   void set_caching(uint64_t command);
   // True if the keys that this command reads must be tracked. A CLIENT CACHING only affects the
   // first read after it.
@@ -66,9 +66,9 @@ class Tracker {
   // sent in one push. In BCAST mode, the value is the prefix that the key matches. In other modes,
   // it is usually the key itself.
   void invalidate(const std::string& message, std::string_view key);
-  // Like invalidate(), but skips the client's own changes if NOLOOP is set. Returns true if the
-  // invalidation was queued. If commands in flight may have caused the change, the function returns
-  // false, and the decision is postponed until those commands have finished.
+  // Like invalidate(), but skips the client's own changes if NOLOOP is set. Whether a change is the
+  // client's own may only become known when its commands in flight have finished; the decision is
+  // then postponed. Returns true if the invalidation was queued now.
   bool invalidate_change(const std::string& message, GroupId group, const kv::Change& change);
   void invalidate_all();
   void note_write(const Backend::Write& write);
@@ -141,8 +141,8 @@ class Tracking final : private Feed::Listener {
   Tracking(Backend& backend, Feed& feed, const Subscribers& subscribers)
       : backend_(backend), feed_(feed), subscribers_(subscribers) {}
 
-  // Turns tracking on or replaces its options. This takes effect once the change feed delivers the
-  // changes of all groups of the keyspace. `connection` must own `scope`.
+  // Turns tracking on or replaces its options. This takes effect once this node receives the key
+  // changes of all groups of the keyspace, so that none is missed. `connection` must own `scope`.
   void start(Connection& connection, Scope& scope, Tracker::Options options, Scope::Done done);
   // Turns tracking off. Must be called before a connection is destroyed.
   void stop(uint64_t connection);

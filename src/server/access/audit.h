@@ -40,7 +40,7 @@ struct AuditEvent {
 class Audit {
  public:
   static constexpr uint64_t kFileBytesMax = 64 * 1024 * 1024;
-  // The burst size of the rate limit for denials. The sustained rate is one per second.
+  // The logging of denied requests is rate-limited to one per second, with this burst size.
   static constexpr int64_t kRefusalsAtOnce = 100;
   // Requests are logged before they run, with the outcome "asked". These lines are rate-limited per
   // caller, with this burst size. Requests above the limit are logged without their details.
@@ -86,8 +86,8 @@ class Audit {
   // The state of the per-caller rate limit (see kRequestsAtOnce): the time, in seconds, at which
   // each caller's token bucket will be full again.
   std::map<std::string, int64_t> requests_full_at_;
-  // Counts how often each event has repeated since the last sync(). The key is the event's four
-  // fields.
+  // Counts how often each event has repeated since the last sync(). The key is the event's caller,
+  // peer, action and outcome.
   std::map<std::array<std::string, 4>, uint64_t> repeats_;
   bool unsynced_ = false;
   bool failed_ = false;
@@ -96,8 +96,9 @@ class Audit {
 // Returns the paths of the audit log's files in `directory`, oldest first.
 [[nodiscard]] std::vector<std::string> audit_files(const std::string& directory);
 
-// Verifies the files of a log in order. Returns kCorrupted, with the line number, if a line is
-// missing (including line 1) or breaks the chain.
+// Verifies the files of an audit log in order. Each line has a hash that also covers the lines
+// before it. Returns kCorrupted, with the line number, if a hash is wrong or a line is missing
+// (including line 1).
 class AuditCheck {
  public:
   struct Known {

@@ -89,8 +89,9 @@ class NodeGate final : public listener::Gate {
   // Caches successful password checks: maps the fingerprint (a salted hash of user and password) to
   // the stored hash that the password matched.
   std::unordered_map<std::string, std::string> verified_;
-  // Maps an address and a user to the time until which their logins bypass the cache of verified
-  // passwords.
+  // For an address and a user, the time until which logins bypass `verified_`. It is set when a
+  // login is refused because too many checks are queued. Without it, an attacker could fill the
+  // queue, and then test guesses against the cache at full speed.
   std::map<std::pair<std::string, std::string>, Instant> uncached_until_;
   // A queued password check. Concurrent logins with the same credentials share one check.
   struct Check {

@@ -30,7 +30,8 @@ class NodeAccess final : public http::AccessAdmin {
   };
   explicit NodeAccess(const Parts& parts) : parts_(parts), meta_(parts.proposer) {}
 
-  // Validates the syntax of a user name and the length of a password. An empty password passes.
+  // Validates the syntax of a user name and the length of a password. An empty password passes,
+  // because it means "keep the existing password".
   [[nodiscard]] static Status check_user(std::string_view name, std::string_view password);
 
   void list(Kind kind, const std::string& after, state::ReadMode mode,

@@ -35,7 +35,7 @@ Result<std::string> read_root_token(const std::string& path) {
     return wrong("is a directory");
   }
   if ((about.st_mode & (S_IRWXG | S_IRWXO)) != 0) {
-    return wrong("is accessible to other users: chmod 600 it");
+    return wrong("is accessible to other users: restrict it with chmod 600");
   }
   std::string token;
   std::getline(file, token);

@@ -196,7 +196,7 @@ constexpr http::Parameter kLogParameters[] = {
     kOfSurvivor,
     {"after", In::kQuery, "integer", "The index of the last entry that the client has."},
     {"through", In::kQuery, "integer", "The index of the last entry to return."},
-    {"stamp", In::kQuery, "integer", "The timestamp that the entry at `after` must have."}};
+    {"stamp", In::kQuery, "integer", "Expected timestamp of entry `after`, to verify the log."}};
 constexpr http::Parameter kArchiveParameters[] = {
     {"archive", In::kPath, "string", "The name of the archive."}};
 constexpr http::Parameter kRevisionParameters[] = {kOfGroup};
@@ -260,8 +260,8 @@ constexpr http::RouteRow<Backups> kBackupRoutes[] = {
                   "Release the snapshots that a node keeps for a backup.", kOpenParameters),
      read_backup<ReadKind::kClose>},
     {routine(backup_route(Method::kPut, "/cluster/backup/archives/{archive}",
-                          "Record the log position that an archive has reached. All nodes retain "
-                          "the entries after that position.",
+                          "Record the log position that a backup archive has copied. All nodes "
+                          "retain the entries after that position.",
                           kArchiveParameters),
              http::Body::kJson, R"({"at_ms":1700000000000,"gap_ms":0,"indexes":[9,4]})"),
      put_archive},
@@ -279,15 +279,15 @@ constexpr http::RouteRow<Backups> kBackupRoutes[] = {
                   kBeginParameters),
      restore_step<StepKind::kBegin>},
     {routine(backup_route(Method::kPost, "/cluster/restore/load",
-                          "Send the next piece of a group's image.", kLoadParameters),
+                          "Upload the next piece of a group's backed-up state.", kLoadParameters),
              http::Body::kRaw),
      restore_step<StepKind::kLoad>},
     {backup_route(Method::kPost, "/cluster/restore/commit",
-                  "Finish restoring an empty group: replace its state with the uploaded image.",
+                  "Finish restoring an empty group: replace its state with the uploaded backup.",
                   kStepParameters),
      restore_step<StepKind::kCommit>},
     {backup_route(Method::kPost, "/cluster/restore/cancel",
-                  "Discard the image that a group has received.", kStepParameters),
+                  "Cancel the restore of a group, and discard the uploaded data.", kStepParameters),
      restore_step<StepKind::kCancel>},
 };
 

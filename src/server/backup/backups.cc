@@ -60,8 +60,8 @@ Backups::Archive decode_archive(std::string_view bytes) {
   return archive;
 }
 
-// Returns the payload of an entry without the commands that the operator has told this node to
-// skip. A restore must not apply them either.
+// An operator can tell a node to skip committed commands that crash it. Returns the payload of an
+// entry without those commands, because a restore must not apply them either.
 std::string without_skipped(const raft::Entry& entry, GroupId group,
                             const std::vector<node::CommandId>& skipped) {
   const std::string_view payload = entry.payload.view();
@@ -87,9 +87,10 @@ uint64_t Backups::cluster() const {
 
 // ---- positions ----------------------------------------------------------------------------------
 
-// The log index of the meta group is read before and after those of the data groups. If it has not
-// changed in between, the backup's metadata, such as the list of keyspaces, is consistent with its
-// data. Otherwise the call fails, and the client retries.
+// Finds the log index of each group up to which a backup must copy. The meta group's index is read
+// before and after those of the data groups. If it has not changed in between, the backup's
+// metadata, such as the list of keyspaces, is consistent with its data. Otherwise the call fails,
+// and the client retries.
 void Backups::find_position(bool is_survivor, UniqueFunction<void(Result<Position>)> done) {
   if (cluster() == 0) {
     return done(Status(Code::kUnavailable, "this node has not loaded the cluster map yet"));
@@ -287,8 +288,8 @@ Result<std::string> Backups::open(const Read& read, node::Group& group) {
     backups_.erase(
         std::ranges::min_element(backups_, {}, [](const auto& each) { return each.second.ends; }));
   }
-  // An archive may have been registered just now. Mark the log entries that it needs as retained
-  // first, because the snapshot below would otherwise let the node compact them.
+  // The snapshot below lets the node compact its log. A continuous backup (an archive) may have
+  // been registered just now, so first mark the entries that it has yet to copy as retained.
   update_readers();
   Backup& backup = backups_[read.backup];
   backup.ends = now_ + kBackupSilenceMax;
@@ -423,9 +424,9 @@ void Backups::poll(Instant now, uint64_t log_bytes_max) {
   update_readers();
 }
 
-// Loads each archive's log position from the local replica of the meta group. Does nothing while
-// that replica is replaying its log after a restart, because the list of archives may be
-// incomplete.
+// An archive is a continuous backup of the logs, and the meta group records how far each has been
+// copied. Loads these positions from the local replica. Does nothing while that replica is
+// replaying its log after a restart, because the list of archives may be incomplete.
 void Backups::load_archives() {
   const meta::State* const catalogue = parts_.placement.state();
   const node::Group* const group = parts_.node.group(meta::kMetaGroup);
@@ -458,7 +459,8 @@ void Backups::update_readers() {
       }
     }
   }
-  // Until the archives are loaded, retain the whole remaining log, because an archive may need it.
+  // Right after a restart, this node does not know which entries the backup archives have yet to
+  // copy. Retain the whole remaining log until it does.
   for (const GroupId group : knows_archives_ ? std::vector<GroupId>() : parts_.node.group_ids()) {
     readers.emplace(group, parts_.node.storage().wal().compacted(group));
   }
@@ -513,7 +515,8 @@ void Backups::add_warnings(std::vector<std::string>& warnings) const {
       warnings.push_back(
           "The archive " + name + " is " + std::to_string(lag_millis / 1'000) +
           " s behind, and this node " + (has_gap ? "no longer has all the log" : "keeps the log") +
-          " that it lacks. Start its archiver, or run 'quorate backup forget " + name + "'.");
+          " that the archive lacks. Start the archiver, or run 'quorate backup forget " + name +
+          "'.");
     }
   }
 }

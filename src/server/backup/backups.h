@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Backups: the server's side of backups, archives and restores. It hands out snapshot files and log
 // entries as they are on disk, and retains the log entries that a backup or archiver has yet to
-// read.
+// read. An archiver is a client that keeps copying new log entries.
 //
 // A client may talk to any node. That node reads from its own replica if it can, and otherwise
 // forwards the request to a node that has one. There are two kinds of readers:
@@ -82,7 +82,8 @@ class Backups {
   // Finds the current log index of every group. If `is_survivor` is set (the majority is lost), no
   // other node is asked, and the result has the last index of each local log.
   void find_position(bool is_survivor, UniqueFunction<void(Result<Position>)> done);
-  // Executes the request `read` on `node`. If `node` is zero, any suitable node is chosen.
+  // Reads from a snapshot or a log on `node` (see Read::Kind). If `node` is zero, any suitable node
+  // is chosen.
   void read(const Read& read, NodeId node, Answered done);
   // Serves a read that another node has forwarded.
   [[nodiscard]] std::string answer(std::string_view question);
@@ -90,8 +91,8 @@ class Backups {
   void remove_archive(const std::string& name, Done done);
   // Finds the current key-value revision of a group. For the meta group, the result is zero.
   void find_revision(GroupId group, UniqueFunction<void(Result<Revision>)> done);
-  // Proposes one step of a restore to the group. `level` is the format level of the image (the
-  // group's serialized state) that is being restored.
+  // A backup is restored by sending each group's serialized state through its Raft log, in steps.
+  // This proposes one step. `level` is the version of the data format (format level) of that state.
   void restore(GroupId group, const state::RestoreStep& step, uint8_t level, Done done);
 
   // Stops retaining the log entries that all backups and archivers have read. To limit disk usage,

@@ -35,8 +35,8 @@ struct TrafficPoint {
   uint32_t p99_micros = kNone;  // kNone if nothing was measured
 };
 
-// One point for each service, indexed by ServiceId. The entry of ServiceId::kNode is the total of
-// all services.
+// The request rate and p99 latency of each service at one time, indexed by ServiceId. The entry of
+// ServiceId::kNode is the total of all services.
 using TrafficPoints = std::array<TrafficPoint, state::kServicesMax>;
 
 class History {

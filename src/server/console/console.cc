@@ -196,7 +196,8 @@ void Console::publish() {
   board_.cluster = status.identity;
   peers_ = live_peers(status);
   const int64_t second = parts_.clock.wall().millis() / 1'000;
-  // If the clock was set back, the history pauses until the clock has caught up.
+  // The traffic history has one point per second, in increasing order. If the clock was set back,
+  // add no points until it has caught up.
   if (second > board_.second) {
     board_.second = second;
     board_.history.add(second, view_.traffic());

@@ -16,9 +16,10 @@ using Weight = Event::Weight;
 // A group is reported only if it has no leader for this long. That is enough for several elections,
 // so a normal failover is not reported as an outage.
 constexpr Duration kLeaderlessGrace = Duration::seconds(2);
-// Only the meta group's leader records that a node went down or came back. Every other node
-// remembers the change for this long, in case it becomes that leader and must record the event. In
-// addition, a node records no such events for this long after its own startup.
+// To avoid duplicate events, only the meta group's leader records that a node went down or came
+// back. Every other node remembers the change for this long, in case it becomes that leader and
+// must record the event. In addition, a node records no such events for this long after its own
+// startup.
 constexpr Duration kOthersRecord = Duration::seconds(5);
 constexpr Duration kBehind = Duration::seconds(1);
 
@@ -245,8 +246,8 @@ void EventWatch::check_incidents(StatusUpdate& update) {
   std::map<Place, Led> before = std::exchange(led_, {});
   for (const auto& [place, total] : update.incidents) {
     const auto known = before.find(place);
-    // On the first poll after this node became the leader, the existing incidents are only counted,
-    // because the previous leader has already recorded them as events.
+    // A group's leader records an event when an incident counter grows. A new leader's first poll
+    // only reads the counters, because the previous leader has recorded the earlier incidents.
     const bool is_first = known == before.end();
     Led& led = led_[place];
     if (!is_first) {

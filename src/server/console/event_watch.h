@@ -36,7 +36,7 @@ class EventWatch {
     const std::map<NodeId, Duration>& lags;  // only nodes that are behind
     const Totals& incidents;                 // only for groups that this node leads
     // Lists the incidents, such as deadlocks, of one service in one group. This is expensive, so it
-    // is called only when the Place's number in `incidents` has changed.
+    // is called only when `incidents` shows that the list has changed.
     UniqueFunction<std::vector<verb::Incident>(Place)> list_incidents;
     Instant now;
   };

@@ -20,7 +20,7 @@ namespace quorate::server {
 
 class Live {
  public:
-  // Board has the data that the streams publish. It must outlive the Live object.
+  // Board has the data that is streamed to the web console. It must outlive the Live object.
   struct Board {
     NodeId node;
     std::string cluster;
@@ -32,7 +32,7 @@ class Live {
   explicit Live(const Board& board) : board_(board) {}
 
   [[nodiscard]] bool is_watched() const { return !streams_.empty(); }
-  // Adds the two routes to `router`.
+  // Adds GET /cluster/live and GET /cluster/events to `router`.
   void bind(http::Router& router);
   // Sends an update to all open streams. Call this after the published data (Board) has changed.
   // `changes` has the new and changed values, and `gone` the paths of the values that no longer

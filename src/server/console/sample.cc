@@ -164,7 +164,7 @@ Result<NodeSample> decode_sample(std::string_view bytes) {
     sample.events.push_back(decode_event(reader));
   }
   if (!version_known || !reader.done()) {
-    return Status(Code::kCorrupted, "cannot decode the live data of another node");
+    return Status(Code::kCorrupted, "cannot decode the console metrics of another node");
   }
   return sample;
 }

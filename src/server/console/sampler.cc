@@ -19,7 +19,7 @@ using state::ServiceId;
 
 constexpr std::string_view kHttpSeconds = "quorate_http_request_seconds";
 
-// These commands concern the connection or the server, and access no key.
+// These commands access no key, so the web console does not count them as traffic of any service.
 constexpr std::string_view kOwnCommands[] = {
     "acl",       "asking", "auth",   "client", "cluster", "command", "config", "echo", "function",
     "hello",     "info",   "kv.use", "lolwut", "memory",  "module",  "ping",   "quit", "readonly",
@@ -54,9 +54,9 @@ std::optional<Traffic> traffic_of_command(std::string_view command) {
     }
     const std::string_view word = command.substr(service.name.one.size() + 1);
     const std::span<const verb::VerbInfo> verbs = service.verbs();
-    // Decide whether this is a blocking command, from the service's declared operations (verbs).
-    // They are matched by prefix, so that lock.acquiremany matches "acquire". lock.call can run any
-    // verb, so it counts as blocking if any verb does.
+    // Blocking commands are left out of the latency metrics, so check whether this command's verb
+    // may block. Verbs are matched by prefix, so that lock.acquiremany matches "acquire". lock.call
+    // can run any verb, so it counts as blocking if any verb does.
     return Traffic{service.id, std::any_of(verbs.begin(), verbs.end(), [&](const auto& verb) {
                      return (verb.may_wait || verb.verb.waits) &&
                             (word == "call" || word.starts_with(verb::word_of(verb.verb)));

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Sampler: collects this node's NodeSample once a second, with the help of Meter and LagWatch.
+// Sampler: collects this node's metrics for the web console (a NodeSample) once a second. Meter
+// supplies request rates and latencies, and LagWatch the replication lag.
 #pragma once
 
 #include <algorithm>

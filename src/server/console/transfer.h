@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Transfer: only the leader of a group can transfer its leadership. Other nodes forward the request
-// to the leader, so that a client can ask any node.
+// Forwards requests for a Raft leadership transfer. A client may ask any node, but only the group's
+// leader can perform the transfer.
 #pragma once
 
 #include <string>

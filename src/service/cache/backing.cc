@@ -31,8 +31,9 @@ void KeyspaceBacking::load(const Access& access, Loaded done) {
     read(access.region.keyspace, access.key, std::move(done));
     return;
   }
-  // Make the keyspace record this leader's fencing token, so that it rejects delayed saves from
-  // earlier leaders. The token is attached to a dummy delete, whose condition is never true.
+  // An earlier leader may still be writing its cached values back to the keyspace, which would make
+  // the value read here stale. So first make the keyspace record this leader's fencing token. The
+  // token is attached to a dummy delete, whose condition is never true.
   keys_.write(kv::Delete{.keyspace = access.region.keyspace,
                          .key = access.key,
                          .condition = {kv::Condition::Kind::kVersion, UINT64_MAX}},

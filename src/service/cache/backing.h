@@ -2,11 +2,11 @@
 // Backing: the backing store of a cache region whose values are not in the Raft log, but in the
 // memory of their group's leader (their "home").
 //
-// The leader gives each load or save an increasing fencing number. The store rejects a number that
-// is smaller than one it has seen for the same key. So a delayed write cannot take effect after a
-// newer read or write. A store may track one number for several keys, which can cause needless
-// rejections. After a rejection, a node retries with a new number if it still holds its lock on the
-// key.
+// To load or save a key, a node gets a short lock on it from the leader, with an increasing fencing
+// number. The store rejects a number that is smaller than one it has seen for the same key. So a
+// delayed write cannot take effect after a newer read or write. A store may track one number for
+// several keys, which can cause needless rejections. After a rejection, a node retries with a new
+// number if it still holds its lock on the key.
 #pragma once
 
 #include <cstdint>

@@ -50,7 +50,7 @@ Entry entry_of(std::string_view key, const kv::Item& item) {
 
 // Derives an idempotency key for item `at` of a batch from the idempotency key of the whole call.
 // An idempotency key also carries an age: the time since the request was first sent. The age is
-// copied, so that the items of a retried call are recognized as retries.
+// copied, because a group needs it to refuse a retry that is too old to be deduplicated.
 CommandKey key_of_item(const CommandKey& key, size_t at) {
   if (key.none()) {
     return key;
@@ -68,8 +68,8 @@ Status worse_of(const Status& earlier, const Status& next) {
 }
 
 // Returns the error for a batch that was only partly written, which is always an unknown outcome.
-// An error with Reason::kForgotten is passed on unchanged, because that reason tells the client
-// that a retry will not help.
+// An error with Reason::kForgotten (the request is too old to be deduplicated) is passed on
+// unchanged, because that reason tells the client that a retry will not help.
 Status partly_done(const Status& failure) {
   return failure.reason() == Reason::kForgotten
              ? failure
@@ -248,6 +248,7 @@ struct Caches::Loading {
   HomeRegions::PlaceRef place = {};             // null if the value is in the log
 };
 
+// A Load reads a key; after a miss, one client is told to load the value while the others wait.
 // Starts a Load and immediately returns an id with which the client can cancel it. The region is
 // looked up later, in the first load attempt, because that lookup is asynchronous.
 uint64_t Caches::load(const Load& verb, const CallOptions& options, Done<Load> done) {
@@ -261,8 +262,8 @@ uint64_t Caches::load(const Load& verb, const CallOptions& options, Done<Load> d
       Loading{OwnedVerb<Load>(verb), options.timeout,
               options.caller == nullptr ? nullptr : std::make_unique<Caller>(*options.caller),
               std::move(done)});
-  // This node is not notified when another client stores the value, so a waiting load has to poll.
-  // waiters_.add() requires a `group`, although the load expects no notification from that group.
+  // A client that waits for another client to load the value must poll, because this node is not
+  // notified. `group` is only set because waiters_.add() requires it.
   return waiters_.add({.group = keys_.group_of(verb.key),
                        .subject = std::string(verb.key),
                        .until = options.until,
@@ -348,7 +349,9 @@ void Caches::load_at_home(uint64_t id, const std::shared_ptr<Loading>& loading) 
       });
 }
 
-// The key has no value. The first client to write kLoadingMark gets the right to load it.
+// After a cache miss, only one client should load the value. Clients compete for that right by
+// writing a placeholder (kLoadingMark) if the key is absent. The placeholder expires with the
+// lease.
 void Caches::claim(uint64_t id, const std::shared_ptr<Loading>& loading) {
   keys_.write(kv::Put{.keyspace = *loading->keyspace,
                       .key = loading->verb->key,
@@ -385,8 +388,8 @@ void Caches::end_attempt(uint64_t id, const std::shared_ptr<Loading>& loading,
   if (next == Waiters::Next::kAnswer) {
     loading->done(answer, origin);
   } else if (next == Waiters::Next::kUndo && answer.ok() && !answer->load.none()) {
-    // The client has disconnected. Give up its right to load the value, so that the next client
-    // need not wait for the lease to expire.
+    // The client was chosen to load the missing value, but has disconnected. Release its claim, so
+    // that the next client need not wait for the claim's lease to expire.
     if (loading->place != nullptr) {
       return homes_.release(loading->place, answer->load.value());
     }
@@ -515,8 +518,9 @@ Duration home_ttl(Duration ttl, const Region& region) {
   return ttl == Duration() ? region.settings.ttl : ttl;
 }
 
-// Returns the id by which the group leader recognizes a retry of this write. It is empty if the
-// call has no idempotency key. For a batch, the caller must also set WriteId::item.
+// A write to a leader's memory bypasses the Raft log and its deduplication. Returns the id by which
+// the leader itself recognizes a retry. It is empty if the call has no idempotency key. For a
+// batch, the caller must also set WriteId::item.
 template <class V>
 coherence::WriteId write_id_of(const V& verb, const CallOptions& options) {
   if (options.key.none()) {

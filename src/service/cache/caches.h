@@ -5,9 +5,9 @@
 //   get, get_many --> kv::Api --> Reader --> this node's memory, or the leader of the key's group
 //   the others    --> kv::Api -------------> the log of the key's group
 //
-// The diagram does not apply to regions whose values are not written to the log at once.
-// HomeRegions serves those: regions without a backing store, regions backed by a Redis server, and
-// write-back regions.
+// A region is a named cache. Three kinds of region do not write their values to the log at once,
+// and are served by HomeRegions instead: regions without a backing store, regions backed by a Redis
+// server, and write-back regions.
 //
 //   caches.call(cache::Get{"sessions", "user-7"}, {.caller = caller},
 //               [](const Result<cache::Entry>& entry, const Origin& origin) { ... });
@@ -87,8 +87,8 @@ class Caches;
 
 // Lists the cache's commands and queries for the code that generates routes and commands. Other
 // services declare this list in their state machine. The cache has no such machine, because its
-// requests reach the log only as key-value commands. Log entries with ServiceId::kCache belong to
-// coherence::State.
+// requests reach the log only as key-value commands. (ServiceId::kCache does occur in the log, but
+// for the cache coherence protocol, coherence::State.)
 struct Verbs {
   using Command = cache::Command;
   using Query = cache::Query;
@@ -157,11 +157,11 @@ class Caches final : public AnyCalls {
   // Sets the function that collects cache statistics from all nodes. Without it, a node reports
   // only its own statistics.
   void set_gather(Gather gather) { gather_ = std::move(gather); }
-  // Makes write-back regions save their values without the usual delay, because the node is
-  // stopping.
+  // A write-back region acknowledges a write from memory and saves it later. This makes all such
+  // regions save at once, because the node is stopping.
   void save_all() { savings_.hurry(); }
   [[nodiscard]] bool is_saved() const { return savings_.is_done(); }
-  // Finds a region by name, for peek().
+  // Looks up a region (a named cache) and passes it to `found`.
   void find_region(std::string_view name, Regions::Found found) {
     regions_.find(name, std::move(found));
   }

@@ -26,8 +26,8 @@ constexpr int kOvertakenMax = 10;
 bool is_late(const Status& status, int overtaken) {
   return status.code() == Code::kPreconditionFailed && overtaken < kOvertakenMax;
 }
-// Returns the status that the client gets for a load. If the backing store has rejected the fencing
-// number as too old, the status becomes kUnavailable, because a load is always safe to retry.
+// The backing store rejects an access (kPreconditionFailed) if it has seen a newer fencing number.
+// For a load, the client gets kUnavailable instead, because a load is safe to retry.
 Status outcome_of_load(const Status& status) {
   return status.code() == Code::kPreconditionFailed ? recoded(status, Code::kUnavailable) : status;
 }
@@ -116,8 +116,8 @@ void HomeRegions::load(const PlaceRef& place, int overtaken, Done done) {
           return;
         }
         const uint64_t claim = answer.number;
-        // The leader knows that the key was deleted. Do not read the backing store, which may still
-        // have the old value.
+        // The leader knows that the key was deleted. Do not read the backing store: with write-back
+        // caching, the deletion may not have reached the store yet.
         if (answer.state == Known::kAbsent) {
           release(place, claim);
           done(status, {.state = Known::kAbsent}, origin);
@@ -192,12 +192,12 @@ void HomeRegions::write(const PlaceRef& place, const Write& write, Done done) {
   } else if (has_store && settings.write_back == Duration()) {
     save(place, write, std::move(done));
   } else if (has_store && write.removes) {
-    // Read the key to find out whether there is a value to delete. If the key is not cached, only
-    // the backing store knows that.
+    // A delete must report whether the key had a value. Read the key first, because only the
+    // backing store knows that if the key is not cached.
     get(place, [this, place, write = write, done = std::move(done)](
                    const Status& status, const HomeAnswer& found, const Origin& origin) mutable {
-      // If the key has no value, there is nothing to delete. A retry (nonzero `age`) still goes to
-      // the leader, which knows whether the first attempt deleted a value.
+      // If the key has no value, there is nothing to delete. But if this is a retry (nonzero
+      // `age`), the first attempt may have deleted the value, and only the leader knows that.
       if (!status.ok() || (found.state != Known::kValue && write.once.age == Duration())) {
         done(status, {.is_done = status.ok()}, origin);
       } else {
@@ -319,9 +319,9 @@ void HomeRegions::save_claimed(const PlaceRef& place, const Write& write, uint64
                  ++write.overtaken;
                  return save_again(place, write, claim, std::move(done));
                }
-               // Unlock the key after a delete or a failed write. kUnavailable means that the store
-               // is unchanged, so the leader restores its cached value. In all other cases the
-               // leader drops the cached key, and the next read loads it from the store.
+               // Unlock the key after a delete or a failed write. After kUnavailable the store is
+               // unchanged, so the value that the leader had cached before is still valid. In all
+               // other cases the leader drops the key, and the next read loads it from the store.
                const bool is_unchanged = status.code() == Code::kUnavailable;
                end_claim(place, is_unchanged ? Step::kRestore : Step::kRemove, claim,
                          status.ok() ? write.once : coherence::WriteId());
@@ -331,9 +331,9 @@ void HomeRegions::save_claimed(const PlaceRef& place, const Write& write, uint64
              });
 }
 
-// Called when the backing store has rejected the fencing number of a write. If this node still
-// holds its lock (`claim`) on the key, the write is retried with a new number. If the lock is lost,
-// a later access has superseded the write.
+// Called when the backing store has rejected a write because it has seen a newer fencing number,
+// possibly for another key. If this node still holds its lock (`claim`) on the key, the write is
+// retried with a new number. If the lock is lost, a later access has superseded the write.
 void HomeRegions::save_again(const PlaceRef& place, const Write& write, uint64_t claim, Done done) {
   ask(place,
       {.verb = Step::kSeize,

@@ -53,8 +53,8 @@ class TouchedKeys {
     }
   }
   void operator()(const kv::Fenced& command) { std::visit(*this, command.op); }
-  // The keys that these commands remove are unknown until they are applied, so all cached values of
-  // the group are invalidated.
+  // The keys that these commands remove are unknown until the commands are applied, but
+  // invalidation happens before that, so all cached values of the group are invalidated.
   void operator()(const kv::DeleteRange&) { out_.everything = true; }
   void operator()(const kv::DropKeyspace&) { out_.everything = true; }
   void operator()(const kv::Cleanup&) { out_.everything = true; }

@@ -39,9 +39,10 @@ void Moves::drain(const Region& region, bool force, Done done) {
         if (!*alive) {
           return;
         }
-        // Two errors count as success. "Misrouted" means that another node has already drained all
-        // groups and closed the region in the group that responded. kPreconditionFailed means that
-        // leader leases are turned off, so the leader keeps no values in memory.
+        // The leaders were asked to save and drop the values in their memory. Two errors mean that
+        // nothing is left to save. "Misrouted": another node has already done this step and closed
+        // the region. kPreconditionFailed: leader leases are turned off, so leaders keep no values
+        // in memory.
         if (status.ok() || is_misrouted(status) || status.code() == Code::kPreconditionFailed) {
           return tell_groups(region, Stage::kClosed, std::move(done));
         }

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// Moves: changes where a cache region stores its values. open() switches from the Raft log to the
-// memory of the group leaders, and close() switches back. Each group logs whether the region is
-// open, closing or closed (coherence/state.h). close() has three steps:
+// Moves: changes where a region (a named cache) stores its values. open() switches from the Raft
+// log to the memory of the group leaders, and close() switches back. Each group logs whether the
+// region is open, closing or closed (coherence/state.h). close() has three steps:
 //
 //   1. Every group marks the region as closing.
 //   2. Every leader saves its unsaved values to the backing store, and drops its values.

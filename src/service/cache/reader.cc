@@ -19,7 +19,8 @@ coherence::Read read_of(const state::Query& query, const kv::Get& get) {
   return {query, line_of(get.keyspace, get.key), get.keyspace.value()};
 }
 
-// Runs a GetMany as single reads, and combines their results.
+// Runs a GetMany as one Get per key, so that each can be served from this node's cache, and
+// combines the results.
 class Gathering final : public ManyReads, public std::enable_shared_from_this<Gathering> {
  public:
   // REQUIRES: `query` is a GetMany with `keys` keys.
@@ -100,7 +101,8 @@ namespace {
 
 using coherence::HomeAnswer;
 
-// Replaces the encoded HomeAnswer in `answer` with just the value that it contains.
+// A cache value that is not in the Raft log comes from its group's leader (its "home"), as an
+// encoded HomeAnswer. Replaces such a response in `answer` with just the value.
 Peeked value_at_home(std::string& answer) {
   const Result<HomeAnswer> found = coherence::decode_home_answer(answer);
   if (!found.ok()) {

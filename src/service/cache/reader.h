@@ -36,8 +36,8 @@ class ManyReads {
   ManyReads(const ManyReads&) = delete;
   ManyReads& operator=(const ManyReads&) = delete;
 
-  // Starts reads up to the concurrency limit. A read may complete inside start() and call this
-  // function again; is_starting_ prevents that recursion.
+  // Starts reads up to the concurrency limit. Each completed read calls this function again,
+  // possibly from inside start(). is_starting_ makes such a nested call return at once.
   void go_on() {
     if (std::exchange(is_starting_, true)) {
       return;

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// RedisAddress: the Redis server that backs a region, as its settings name it:
+// RedisAddress: the address of an external Redis server that backs a cache region (a named cache).
+// The region's settings give it as:
 //
 //   redis://[[user]:password@]host[:port][/database]
 //

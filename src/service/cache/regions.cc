@@ -45,9 +45,9 @@ bool is_same_server(std::string_view left, std::string_view right) {
          (one->host == other->host && one->port == other->port && one->database == other->database);
 }
 
-// Validates a change of settings. The backing store of an existing region must not change, because
-// a node could keep using the old store unnoticed. Data groups detect that a node's settings are
-// stale only by the settings' id, which stays the same in an update.
+// Validates a change of settings. The backing store of an existing region must not change. Nodes
+// cache the settings, and data groups recognize stale settings only by their id, which an update
+// does not change. So a node could keep using the old store unnoticed.
 Status check_backing(const Configure& wishes, const Settings& before, bool is_new) {
   if (before.is_leaving) {
     return Status(Code::kPreconditionFailed,
@@ -359,9 +359,9 @@ void Regions::drop(const Drop& verb, Configured done) {
   });
 }
 
-// Deletes the settings of a region. Some regions keep their values in the memory of the group
-// leaders (epoch() is not 0). For such a region, the caller must first store `is_leaving` in the
-// settings.
+// Deletes the settings of a region. If the region keeps its values in the memory of the group
+// leaders (epoch() is not 0), it is closed there first. The caller must then have stored
+// `is_leaving` in the settings, so that any node can finish an interrupted removal.
 void Regions::remove(const Region& region, bool force, Configured done) {
   auto forget = [this, region, done = std::move(done)](const Status& closed) mutable {
     if (!closed.ok()) {

@@ -68,8 +68,8 @@ struct Region {
   uint64_t object = 0;  // the id of its settings in the catalogue; never reused
 
   // Returns the id of the settings. Each request carries this id, so that the group can detect a
-  // sender with stale settings. Returns zero for a region whose writes go directly through the Raft
-  // log.
+  // sender with stale settings. Stale settings only matter if they point to the wrong storage, so
+  // all regions whose writes go directly through the Raft log use zero.
   [[nodiscard]] uint64_t epoch() const { return settings.is_at_home() ? object : 0; }
   [[nodiscard]] Routing routing() const { return {ServiceId::kCache, keyspace.value(), epoch()}; }
 };
@@ -97,8 +97,9 @@ class Regions {
   // Returns the region if its settings are available on this node. If the result is null, the
   // caller must use the asynchronous find().
   [[nodiscard]] const Region* find_here(std::string_view name);
-  // Finds the region with settings that are at least as new as `epoch` (see Region::epoch()).
-  // Unlike find(), it also returns settings that are being removed.
+  // Finds the region to which an unsaved write-back value belongs. Its settings must be at least as
+  // new as `epoch`, under which the value was written (see Region::epoch()). Unlike find(), this
+  // also returns settings that are being removed.
   void find_since(const std::string& name, uint64_t epoch, Found found);
   // Must be called with the outcome of each request for this region. If a group has rejected the
   // settings as stale, the next lookup fetches them from the meta group's leader.
@@ -146,8 +147,8 @@ class Regions {
   kv::Keyspaces& keyspaces_;
   Moves& moves_;
   meta::Api meta_;
-  // A cache of regions by name. It is cleared when the local replica of the meta group applies an
-  // entry after known_at_.
+  // The regions looked up so far, by name. Their settings come from the meta group, so the map is
+  // cleared when that group's local replica advances beyond the index known_at_.
   std::unordered_map<std::string, Region, Hash, std::equal_to<>> known_;
   Index known_at_;
   std::set<kv::KeyspaceId> doubted_;  // regions whose settings a group has rejected as stale

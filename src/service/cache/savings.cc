@@ -9,7 +9,7 @@ namespace quorate::service::cache {
 namespace {
 
 constexpr Duration kSaveCheckInterval = Duration::millis(20);
-// The maximum number of saves that one poll starts for one region.
+// The maximum number of a region's dirty values that one poll starts writing to the backing store.
 constexpr size_t kSavedTogether = 500;
 // The maximum number of running saves for one region. Each holds a copy of its value in memory.
 constexpr size_t kSavesInFlightMax = 4 * kSavedTogether;
@@ -106,9 +106,10 @@ void Savings::note(const Unsaved& write, const Status& status) {
   front_->store().saved(write, is_refused ? Saving::kRefused : Saving::kFailed, status.message());
 }
 
-// Writes a value to the backing store that was still unsaved when this node lost the group's
-// leadership. The new leader waits for one cache lease period before it accesses the store. After
-// such an access, the store rejects this node's older fencing number, and the value is lost.
+// Saves a write-back value that was still dirty when this node lost the group's leadership. To
+// leave time for that, the new leader waits for one cache lease period before it accesses the
+// backing store. After that access, the store rejects this node's older fencing number, and the
+// value is lost.
 void Savings::save_orphan(const Unsaved& write, int tries_left) {
   regions_.find_since(
       write.region_name, write.epoch,

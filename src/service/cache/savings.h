@@ -50,7 +50,8 @@ class Savings final : public Polled {
   Instant next_ = Instant::never();
   Instant now_;                               // the time of the last poll
   std::map<uint32_t, Instant> paused_until_;  // regions whose store has rejected a value
-  // The number of saves in progress for each region. A region without any has no entry.
+  // For each cache region, the number of writes to its backing store that are in progress. A region
+  // without any has no entry.
   std::map<uint32_t, size_t> in_flight_;
   bool hurries_ = false;
   std::shared_ptr<bool> alive_ = std::make_shared<bool>(true);

@@ -4,7 +4,8 @@
 //
 // A region is a keyspace that every node reads through its own cache. Its values are keys of that
 // keyspace, so the rights to those keys apply, and writes through any other API invalidate them.
-// These requests are never logged: caches.h translates each into key-value commands and queries.
+// These requests never appear in the Raft log: caches.h translates each into key-value commands and
+// queries.
 #pragma once
 
 #include <cstdint>
@@ -429,7 +430,7 @@ struct ListSettings {
   using Answer = SettingsPage;
   static constexpr Verb kVerb = {
       .name = "settings",
-      .text = "List the regions that have settings, with their complete settings for a backup.",
+      .text = "List the settings of all configured regions, including Redis passwords.",
       .rights = rights::kAdmin,
       .http = "GET /v1/caches"};
   static constexpr Rule kAfter = {.max = limits::kNameBytesMax,

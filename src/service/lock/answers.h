@@ -235,7 +235,8 @@ struct LockDetails {   // the result of the query Info
   uint64_t waiter_count = 0;
   std::vector<Holder> holders = {};  // oldest owner first
   std::vector<Waiter> waiters = {};  // in queue order
-  // Median and 99th percentile of how long similarly named locks were held (see HoldTimes).
+  // Median and 99th percentile of the hold times of locks with the same name prefix, such as
+  // "accounts/" (see HoldTimes).
   Duration held_p50 = {};
   Duration held_p99 = {};
   static void fields(auto& self, auto& io) {
@@ -452,7 +453,8 @@ struct WaitEdges {
     io("items", self.items);
   }
   bool operator==(const WaitEdges&) const = default;
-  // Returns how much this wait counts towards kLockGraphEdgesMax: one, plus one per blocker.
+  // Returns the size of this wait in the wait-for graph: one, plus one per blocker. A deadlock
+  // search limits the total to kLockGraphEdgesMax.
   [[nodiscard]] size_t size() const {
     size_t sum = 1;
     for (const Item& item : items) {

@@ -11,8 +11,8 @@
 namespace quorate::service::lock {
 namespace {
 
-// If this node has no replica of a group, it polls the group's leader for the outcome of waits.
-// This is the minimum interval between two polls.
+// A node normally learns from its own replica that a client's wait for a lock has ended. Without a
+// replica, it polls the group's leader. This is the minimum interval between two polls.
 constexpr Duration kWaitAskPause = Duration::millis(20);
 // The interval of a periodic check of all waiting calls. It catches calls that are overdue, and
 // outcomes that were missed because the local replica was replaced or a notification was lost.
@@ -143,8 +143,8 @@ void Api::give_up(uint64_t wait) {
 }
 
 // Undoes an acquire whose client disconnected before the group responded. Does nothing if the
-// response is an error. If the lock was granted despite the error, it stays held until the owner's
-// lease expires.
+// response is an error. If that error is an unknown outcome, the lock may have been granted, and
+// then stays held until the owner's lease expires.
 void Api::leave(const Kept& waiting, const Result<Acquired>& answer) {
   if (!answer.ok()) {
     return;
@@ -157,9 +157,9 @@ void Api::leave(const Kept& waiting, const Result<Acquired>& answer) {
   }
 }
 
-// Cancels a wait whose client has given up. Does nothing if a retry with the same idempotency key
-// still uses that wait (identified by its ticket). If the lock was granted before the Cancel
-// command arrived, leave_ended() handles the release.
+// Cancels a wait whose client has given up. A retry with the same idempotency key shares the wait
+// (and its ticket) with the first call, so do nothing if such a call is still waiting. If the lock
+// was granted before the Cancel command arrived, leave_ended() releases it.
 void Api::cancel(const Kept& waiting) {
   if (groups_[group_of(waiting->domain)].ids.contains(waiting->ticket)) {
     return;
@@ -185,10 +185,10 @@ void Api::leave_ended(const Kept& waiting) {
        });
 }
 
-// Releases the locks that an abandoned acquire has obtained. `granted` is that acquire's fencing
-// token. Each release needs the lock's own token, which is older than `granted` if the owner
-// already held the lock. So the function first queries the owner's locks. A lock with a token
-// larger than `granted` belongs to a later acquire, and is not released.
+// Releases the locks that were granted to a client that had given up. `granted` is the fencing
+// token of that grant. A release needs the lock's own token, and a reentrant acquire keeps the
+// older token. So the function first queries the owner's locks. A lock with a token larger than
+// `granted` belongs to a later acquire, and is not released.
 void Api::give_back(const Kept& waiting, Token granted, std::string_view after) {
   if (waiting->takes.empty()) {
     return;
@@ -336,7 +336,8 @@ void Api::check_wait(uint64_t id, const State& state, const LocalRead& here) {
   const Origin& origin = here.origin;
   const Kept waiting = waits_.at(id);
   WaitStatus status;
-  // A replica that has not applied the acquire yet would report an older wait, or no owner.
+  // If the local replica has not applied this call's acquire yet, check again later. The replica
+  // would report the owner's previous wait, or not know the owner.
   if (origin.index < waiting->index) {
     groups_[origin.group].unseen.push_back(id);
   } else if (state.wait_of(waiting->who(), status)) {

@@ -64,7 +64,8 @@ struct Lock {
   std::map<OwnerNumber, Hold> holds = {};
   std::map<QueueKey, Queued> queue = {};
   std::set<QueueKey> exclusives = {};  // the exclusive waiters in `queue`, for fast lookup
-  // True while the lock is in State::touched_, so that it is not added twice.
+  // True while the lock is in State::touched_, the list of locks whose waiters the current command
+  // may have unblocked. The flag keeps it from being added twice.
   bool is_touched = false;
 };
 

@@ -43,8 +43,9 @@ struct OwnerDetails;
 struct Usage;
 struct Alive;
 
-// Identifies one request of a waiting owner. Tickets increase within a group. If the owner repeats
-// its request while it waits, the wait gets a new ticket but keeps its place in the queues.
+// Identifies a queued lock request, so that the client can resume or cancel that wait. Tickets
+// increase within a group. If the owner repeats its request while it waits, the wait gets a new
+// ticket but keeps its place in the queues.
 using Ticket = Strong<struct TicketTag>;
 // Identifies one incarnation of an owner. A later owner with the same name gets a new number.
 using OwnerNumber = Strong<struct OwnerNumberTag>;
@@ -104,14 +105,14 @@ struct OwnerRef {
   bool operator==(const OwnerRef&) const = default;
 };
 
-// Creates an owner, or renews an existing one with this lease. The owner lives for at least the
-// lease duration after each renewal.
+// Creates an owner (the identity under which a client holds locks), or renews an existing one with
+// this lease. The owner lives for at least the lease duration after each renewal.
 struct Open {
   using Answer = lock::Owned;
   static constexpr bool kMayGrow = true;
   static constexpr Verb kVerb = {
       .name = "open",
-      .text = "Create an owner, or renew it with this lease.",
+      .text = "Create an owner (the identity that holds locks), or renew it with this lease.",
       .rights = rights::kWrite,
       .http = "PUT /v1/lock-owners/{owner...}",
       .said = "{opened?opened:renewed}",
@@ -167,8 +168,8 @@ struct Cancel {
                                  .http = "POST /v1/lock-owners/{owner...}/cancel",
                                  .reply = "cancelled",
                                  .said = "{cancelled?cancelled:it was not waiting}"};
-  static constexpr Rule kTicket = {.text = "Cancel the wait only if it has this ticket.",
-                                   .example = "18"};
+  static constexpr Rule kTicket = {
+      .text = "Cancel the request only if it got this ticket when it was queued.", .example = "18"};
   OwnerRef who = {};
   Ticket ticket = {};  // none: cancel the current wait, whatever its ticket
   static constexpr void fields(auto& self, auto& io) {
@@ -211,8 +212,8 @@ struct Acquire {
                                              R"({"name":"slots","permits":2,"limit":10}])",
                                   .resource = Resource::kName};
   static constexpr Rule kTicket = {.text =
-                                       "Continue the wait that has this ticket. If the lock was "
-                                       "granted meanwhile, return the grant.",
+                                       "Resume the queued request that returned this ticket. If "
+                                       "the lock was granted meanwhile, return the grant.",
                                    .example = "18",
                                    .since = 1};
   struct Item {
@@ -416,8 +417,7 @@ struct Break {
 
 // Proposed by the leader. Expires the leases and waits that are due at or before `through`, at most
 // `limit` in total. Heartbeats are not logged, so only the leader knows which owners are alive, and
-// it lists them in `heard`. Their leases are extended from their last heartbeat instead of
-// expiring.
+// it lists them in `heard`. The lease of a listed owner is renewed as of its last heartbeat.
 struct ExpireDue {
   using Answer = lock::Expired;
   static constexpr Rule kHeard = {.max = limits::kLockOwnersMax};

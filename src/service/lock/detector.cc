@@ -206,7 +206,8 @@ constexpr size_t kAskedMax = limits::kLockGraphOwnersMax - kOriginsMax;
 // The maximum number of query rounds between two polls. If this node leads all groups, queries
 // complete synchronously, and following a long chain of waiters would block the event loop.
 constexpr size_t kRoundsAtOnce = 4;
-// The minimum interval between polls, and thus the resolution of a search's deadlines.
+// The minimum interval between calls of Detector::poll(). The timeouts of a deadlock search are
+// checked only there, so this is also their resolution.
 constexpr Duration kDetectorStep = Duration::millis(5);
 
 }  // namespace
@@ -251,8 +252,9 @@ void Detector::note_change() {
   }
 }
 
-// The detector has no clock and learns the time only from poll(). It therefore asks for regular
-// polls while a query is in flight, to measure the response time.
+// Deadlock searches skip groups that respond slowly, so the detector measures response times. It
+// has no clock and learns the time only from poll(), so it asks for regular polls while a query is
+// in flight.
 Instant Detector::next_poll() const {
   Instant next = has_changes_ || search_ != nullptr || questions_ > 0 ? now_ : Instant::never();
   for (const auto& [group, watched] : watched_) {
@@ -277,7 +279,7 @@ void Detector::poll(Instant now) {
   if (search_ != nullptr && now >= search_->enough) {
     search_->is_late = true;
   }
-  // Resume a search that end_round() paused after kRoundsAtOnce rounds.
+  // end_round() pauses a long search so that it does not block the event loop. Resume it now.
   if (search_ != nullptr && std::exchange(search_->rounds, 0) == kRoundsAtOnce) {
     follow();
   }
@@ -527,10 +529,11 @@ void Detector::resolve() {
       stuck = knot.stuck();
       cycle = knot.cycle_through(origin.owner, stuck);
     }
-    // Search again at once if the owner looked deadlocked in the first read of the graph, but the
-    // second read confirmed no cycle through the owner. The graph may have changed between the
-    // reads, or the owner may only be blocked by a cycle of other owners. An incomplete search
-    // (`is_cut`) is not repeated, because the repetition would be incomplete too.
+    // A search reads the wait-for graph twice: to find deadlocks, and to confirm them. Search again
+    // at once if the owner looked deadlocked, but no cycle through the owner was confirmed. The
+    // graph may have changed between the reads, or the owner may only be blocked by a cycle of
+    // other owners. An incomplete search (`is_cut`) is not repeated, because the repetition would
+    // be incomplete too.
     if (!search->is_cut && counts_.found == found_before && seemed.contains(origin.owner)) {
       search_again(origin);
     }

@@ -67,7 +67,8 @@ namespace quorate::service::lock {
 // "stuck". An owner that is missing from the copy counts as free, so an incomplete graph never
 // yields a false deadlock.
 
-// A copy of WaitEdges that owns its strings, plus the group from which it was read.
+// One blocked lock request and the owners that block it, as read from a group. Unlike the response
+// (WaitEdges), it owns its strings.
 struct KnotWait {
   struct Blocker {
     std::string owner;
@@ -115,7 +116,7 @@ class Knot {
   // Returns the deadlocked owners, including those that only wait for a deadlocked owner.
   [[nodiscard]] std::set<std::string> stuck() const;
   // Returns the shortest cycle through the owner, in which each wait is blocked by the next. The
-  // result is empty if the owner is not in a cycle, even if it is stuck behind one.
+  // result is empty if the owner is not in a cycle, even if it waits for an owner that is.
   [[nodiscard]] std::vector<Link> cycle_through(std::string_view owner,
                                                 const std::set<std::string>& stuck) const;
   // Returns the intersection of the two graphs: the waits that are identical in both.
@@ -147,15 +148,16 @@ class Detector final : public Companion, private AppliedListener {
     Duration recheck = Duration::millis(500);
     // When any wait in a group ends, the group's remaining waits are rechecked within this time.
     Duration quick_recheck = Duration::millis(40);
-    // The timeout of a query to a group.
+    // A deadlock search asks each Raft group for its blocked requests. This is the timeout of one
+    // such query.
     Duration answer = Duration::millis(250);
-    // A safety margin for slow groups. A search skips a group that has not responded within
-    // `prompt` + max(2 * the group's last response time, question_time()).
+    // A safety margin for slow groups. A deadlock search skips a group that has not responded
+    // within `prompt` + max(2 * the group's last response time, question_time()).
     Duration prompt = Duration::millis(25);
     // After this time, a search stops following edges, and looks for deadlocks in the part of the
     // graph that it has read.
     Duration asking = Duration::millis(400);
-    // After this time, a search is abandoned.
+    // After this time, a deadlock search is abandoned.
     Duration search_timeout = Duration::seconds(1);
   };
   struct Counts {
@@ -193,9 +195,9 @@ class Detector final : public Companion, private AppliedListener {
   [[nodiscard]] const Counts& counts() const { return counts_; }
 
  private:
-  // The schedule of deadlock searches for one group that this node leads. `young` lists the waits
-  // that have not been searched yet, and `old` lists the others. Each entry has the time of the
-  // next search and the id (ticket) of the wait.
+  // The schedule of deadlock searches for one group that this node leads. `young` lists the blocked
+  // requests (waits) that have not been checked for a deadlock yet, and `old` lists the others.
+  // Each entry has the time of the next search and the id (ticket) of the wait.
   struct Watched {
     Ticket seen = {};
     uint64_t wake_count = 0;  // State::wake_count(), as of the last poll
@@ -252,7 +254,7 @@ class Detector final : public Companion, private AppliedListener {
   void confirm(const std::set<std::string>& stuck);
   void resolve();
   void refuse(const std::vector<Knot::Link>& cycle, const Begun& origin);
-  // Makes the next poll start another search from the wait `origin`, if that wait still exists.
+  // Makes the next poll check the blocked request `origin` for a deadlock again, if it still waits.
   void search_again(const Begun& origin);
 
   Proposer& proposer_;

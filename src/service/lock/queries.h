@@ -24,7 +24,8 @@ struct WaitOf {
       .http = "GET /v1/lock-owners/{owner...}/wait",
       .details =
           "`state` is none, waiting, granted, timed_out, cancelled, broken or deadlock. For a "
-          "deadlock, `cycle` describes which owners wait for each other."};
+          "deadlock, `cycle` describes which owners wait for each other. broken means that a "
+          "lock that the owner both held and waited for was force-released."};
   OwnerRef who = {};
   static constexpr void fields(auto& self, auto& io) { io("", self.who); }
   bool operator==(const WaitOf&) const = default;
@@ -121,7 +122,8 @@ struct Heartbeat {
   bool operator==(const Heartbeat&) const = default;
 };
 
-// Lists the waits of the owners with these names, in all domains of the group.
+// Returns edges of the wait-for graph, for deadlock detection: the waits of the owners with these
+// names, in all lock domains of the group.
 struct Edges {
   using Answer = lock::Graph;
   static constexpr Rule kOwners = {.max = limits::kLockGraphOwnersMax};

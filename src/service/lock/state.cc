@@ -122,8 +122,8 @@ Answer State::run(const Acquire& command, const ApplyContext& context) {
     return not_free();
   }
   RETURN_IF_ERROR(is_granted ? Status() : check_queues());
-  // Creating the owner here is safe, because the command can no longer be rejected: the only check
-  // left is for a deadlock, and a new owner holds nothing that others could wait for.
+  // A rejected command must not create the owner. Only the deadlock check is left, and it cannot
+  // fail for a new owner, which holds nothing that others could wait for.
   if (owner == nullptr) {
     owner = &open_owner(command.who, command.lease, context.at);
     owner->is_transient = true;
@@ -140,9 +140,9 @@ Answer State::run(const Acquire& command, const ApplyContext& context) {
   return begin_wait(*owner, std::move(wait), command.lease);
 }
 
-// Returns true if the command retries a queued request (same ticket) that has since been granted.
-// The owner must still hold the locks from that grant. A lock that was released and acquired again
-// does not count, and is recognised by its larger fencing token.
+// Returns true if the command retries a queued request (it has the same wait id, or ticket) that
+// has since been granted. The owner must still hold the locks from that grant. A lock that was
+// released and acquired again does not count, and is recognised by its larger fencing token.
 bool State::is_granted_since(const Acquire& command, const Owner& owner) const {
   return owner.wait.state == WaitState::kGranted && !command.ticket.none() &&
          owner.wait.ticket == command.ticket &&
@@ -160,7 +160,7 @@ void State::find_asked(const Acquire& command) {
 }
 
 // Creates the requested locks that do not exist yet. The caller must then make the command's owner
-// hold or wait for each of them.
+// hold or wait for each of them, because a lock only exists while it is in use.
 void State::make_asked(const Acquire& command) {
   for (size_t n = 0; n < asked_.size(); ++n) {
     if (asked_[n] == nullptr) {
@@ -413,7 +413,8 @@ Answer State::run(const Cancel& command, const ApplyContext& context) {
   return Cancelled{true};
 }
 
-// The victim learns of the deadlock from the state of its wait, and keeps the locks that it holds.
+// Breaks a deadlock by ending the wait of one owner, the victim. The victim learns of the deadlock
+// from the state of its wait, and keeps the locks that it holds.
 Answer State::run(const Resolve& command, const ApplyContext& context) {
   Owner* const owner = find_owner(command.who);
   if (owner == nullptr || !owner->wait.is_waiting() || command.ticket != owner->wait.ticket) {
@@ -662,8 +663,9 @@ void State::touch(Lock& lock) {
   }
 }
 
-// Grants the waits that the current command has unblocked. touched_ can grow during the loop,
-// because a grant also removes its owner from the queues of other locks.
+// Grants the waits that the current command has unblocked. touched_ lists the locks to check. It
+// can grow during the loop: an owner may wait for several locks, and a grant removes it from all
+// their queues.
 void State::grant_waiters(Stamp at) {
   for (size_t next = 0; next < touched_.size(); ++next) {
     Lock& lock = *touched_[next];
@@ -826,7 +828,8 @@ void State::lengthen(Owner& owner, Duration lease) {
   }
 }
 
-// Restarts the lease if less than lease_at_least() remains. The caller must save() the owner.
+// Restarts the lease if less than its full length plus the safety margin remains. The caller must
+// save() the owner.
 void State::renew(Owner& owner, Stamp at) {
   if (owner.lease_end < at + lease_at_least(owner)) {
     begin_lease(owner, at);
@@ -884,8 +887,8 @@ DueStep State::due_step(Stamp now, const Heard& heard) const {
   size_t seen = 0;
   Stamp last;
   const Stamp next = due_.walk(now, [&](Stamp end, std::string_view item) {
-    // The command handles all timers up to and including `through`, so the scan must not stop
-    // between two timers with the same time.
+    // The expiry command will handle all timers up to and including the time `through`, so the scan
+    // must not stop between two timers with the same time.
     if (is_enough && end != last) {
       command.through = last;
       return false;
@@ -972,7 +975,8 @@ WaitStatus status_of(const Owner& owner, uint64_t ahead) {
           .cycle = owner.wait.cycle};
 }
 
-// The maximum number of holders that a listing examines to find a lock's largest fencing token.
+// A listing shows the largest fencing token of each lock. A shared lock may have very many holders,
+// so only this many are examined.
 constexpr size_t kTokensScannedMax = 64;
 
 LockSummary summary_of(const Lock& lock) {
@@ -1227,8 +1231,8 @@ void State::restore_begin() {
   waiting_.clear();
   waiting_names_.clear();
   ended_.clear();
-  // The list of ended waits was just cleared. Changing the counter makes ended_since() return
-  // false, so that its callers check all their waits again.
+  // A node learns from ended_since() which of its blocked clients can continue. That history was
+  // just cleared. Changing the counter makes ended_since() fail, so that all waits are checked.
   ++wake_count_;
   numbers_ = {};
 }

@@ -98,7 +98,8 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   [[nodiscard]] size_t memory_bytes() const;
 
  private:
-  // The counters. A snapshot stores them before the table.
+  // The replicated state outside the table: id counters and statistics. A snapshot stores them
+  // before the table.
   struct Numbers {
     uint64_t last_number = 0;  // the last owner number or ticket issued
     Token last_token = {};

@@ -14,7 +14,7 @@ namespace {
 constexpr size_t kShownNameBytesMax = 64;
 constexpr size_t kShownCycleMax = 16;
 
-// Names may contain any bytes, so they are made printable and truncated for the message.
+// Appends a name to a deadlock message. The name is made printable and truncated.
 void append_name(std::string_view name, std::string& text) {
   for (const char byte : name.substr(0, kShownNameBytesMax)) {
     const auto number = static_cast<uint8_t>(byte);
@@ -189,8 +189,9 @@ bool WaitGraph::reaches_itself(const Owner& owner) {
   return is_found;
 }
 
-// Marks every owner that is not deadlocked, that is, whose wait can eventually be granted. The
-// owners are visited in reverse order of discovery, so that one pass marks a whole simple chain.
+// Marks every owner that is not deadlocked, that is, whose wait can eventually be granted. If A
+// waits for B and B for C, the search has found A first, but C must be marked first. So the owners
+// are visited in reverse order, and one pass marks such a chain.
 void WaitGraph::set_free() {
   for (bool moved = true; moved;) {
     moved = false;

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// The wait-for graph of one domain, used to detect deadlocks when a wait begins.
+// The wait-for graph of one lock domain (a set of locks that live in one Raft group), used to
+// detect deadlocks when a wait begins.
 //
 // An owner has at most one pending request, and continues when all items of that request are
 // granted. An owner that does not wait is assumed to release its locks eventually. Call an owner
@@ -47,10 +48,10 @@ class WaitGraph {
   [[nodiscard]] std::vector<const Owner*> find_deadlock(const Owner& owner);
 
   // Returns the owners that `owner` waits for directly, possibly with duplicates. They include
-  // `owner` itself if its own permits block its request.
+  // `owner` itself if it waits for semaphore permits that it holds itself.
   [[nodiscard]] static std::vector<const Owner*> blockers_of(const Owner& owner);
   // Returns the owners that keep `owner` from getting one of its requested locks, in the form that
-  // is sent to the deadlock detector.
+  // is sent to the detector of deadlocks across lock domains.
   [[nodiscard]] static WaitEdges::Item edges_of(const Owner& owner, const WaitItem& item);
   // Returns the lock that `owner` cannot get because of `blocker`. REQUIRES: there is such a lock.
   [[nodiscard]] static const Lock& lock_between(const Owner& owner, const Owner& blocker);

@@ -215,8 +215,8 @@ struct Settled {
 struct Moved {
   uint64_t count = 0;
   bool more = false;
-  // A Purge or Redrive affects only the messages up to this id. It runs in several batches, and the
-  // caller must pass this id to the next batch.
+  // A Purge or Redrive runs in several batches, and must not affect messages that arrive meanwhile.
+  // This is the last id that it affects; the caller must pass it to the next batch.
   MessageId through = {};
   static void fields(auto& self, auto& io) {
     io("count", self.count);
@@ -324,7 +324,8 @@ struct Copied {
   std::vector<Message> messages = {};
   std::vector<Id> ids = {};
   // Zero while more pages of messages follow. From the last page of messages on, it is the newest
-  // message id that the queue had assigned at that point.
+  // message id that the queue had assigned at that point. After a restore, new messages get larger
+  // ids.
   MessageId through = {};
   bool more = false;
   static void fields(auto& self, auto& io) {

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// The in-memory indexes of a queue, which are derived from its stored messages. Invariants:
+// The in-memory indexes of a queue, which are derived from its stored messages. A stored message is
+// "live" unless it has been dead-lettered. Invariants:
 //
 //   1. Queue::turns contains exactly the messages that can be delivered now: they are waiting, and
 //      no earlier live message has the same key.

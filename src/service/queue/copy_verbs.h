@@ -37,7 +37,7 @@ struct Copy {
   static constexpr Rule kAfterId = {.max = limits::kNameBytesMax,
                                     .text = "Continue after this deduplication id."};
   static constexpr Rule kThrough = {
-      .text = "Pass `through` from the previous response (0 until all messages have been read)."};
+      .text = "The last message number in the backup. Copy it from the previous response."};
   static constexpr Rule kPartition = {
       .text = "The partition to read (default: 0). Each partition is copied separately."};
 

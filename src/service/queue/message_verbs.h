@@ -69,7 +69,7 @@ struct Produce {
       .name = "produce",
       .text =
           "Send messages, all or none. The response comes after a majority has stored them on "
-          "disk. `known` counts the duplicates, which are detected by their id.",
+          "disk. Its field `known` counts the duplicates, which are detected by their id.",
       .rights = rights::kWrite,
       .http = "POST /v1/queues/{queue...}/produce",
       .reply = "ids"};
@@ -142,7 +142,7 @@ struct Append {
       .name = "append",
       .text =
           "Send messages, all or none. The writer numbers its messages. Messages with numbers "
-          "that were already received are skipped; `known` counts them.",
+          "that were already received are skipped; `known` in the response counts them.",
       .rights = rights::kWrite,
       .reply = "known",
       .said = "known before: {known}"};

@@ -50,8 +50,9 @@ enum class Kind : char {
   kWriter = 7,
 };
 
-// Returns true for the kinds of record that expire by their own timer instead of being removed with
-// a message: deduplication ids, fencing tokens, and the sequence numbers of writers.
+// Returns true for the records that serve to reject duplicate or stale writes: deduplication ids,
+// fencing tokens, and producers' sequence numbers. They expire by their own timer instead of being
+// removed with a message.
 [[nodiscard]] constexpr bool is_memory(Kind kind) {
   return kind == Kind::kDedup || kind == Kind::kMark || kind == Kind::kWriter;
 }
@@ -123,8 +124,8 @@ struct QueueRecord {
   uint64_t partition = 0;   // the index of this partition
   bool is_leaving = false;  // being dropped; accepts no more messages (Drop::prepares)
 
-  // Allocates the next message id. Ids grow by the number of partitions, so that id % partitions
-  // always identifies this partition.
+  // Allocates the next message id. Ids increase in steps of the partition count, such as 1, 5, 9
+  // for four partitions, so that id % partitions always identifies this partition.
   MessageId take_number() {
     last_message = last_message + settings.partitions;
     return last_message;
@@ -164,7 +165,8 @@ struct DedupRecord {
 [[nodiscard]] std::vector<Header> decode_headers(std::string_view bytes);
 [[nodiscard]] bool are_headers(std::string_view bytes);
 
-// Encodes a message record except for an inline body, which the caller appends.
+// Encodes a message record without the body. If the body is short enough to be stored in the
+// record, the caller appends it.
 [[nodiscard]] std::string encode_head(const Stored& message);
 // Encodes the prefix that turns a message record into the record of a dead message.
 [[nodiscard]] std::string encode_death(const Course& course, Stamp at);

@@ -74,9 +74,10 @@ class Spread {
   // true.
   template <class Kept>
   [[nodiscard]] bool change(uint64_t wait, const std::shared_ptr<Kept>& kept);
-  // Updates the cached number of partitions after the group `from` has rejected a command. Only the
-  // group of partition 0 is authoritative; a rejection by another group just clears the cache
-  // entry. A queue that does not exist counts as having one partition.
+  // Updates the cached number of partitions after the group `from` has rejected a command for
+  // assuming the wrong number. Only the group of partition 0 is authoritative; a rejection by
+  // another group just clears the cache entry. A queue that does not exist counts as having one
+  // partition.
   void learn(const Repartitioned& refusal, GroupId from) {
     if (from == api_.group_of(refusal.queue)) {
       learn(std::string(refusal.queue), std::max<uint64_t>(refusal.partitions, 1));
@@ -195,8 +196,8 @@ bool Spread<Api>::try_route(Checked<V> checked, const CallOptions& options, Done
     const bool asks_first =
         Api::template kIsQuery<V> && may_spread && !MUTANT(queue_queries_trust_the_copy);
     if (!partitions.has_value() || asks_first) {
-      // A blocking consume must be cancellable, so it cannot use ask() to look up the partition
-      // count. Instead it is sent as if the queue had one partition. If the queue has more, the
+      // A blocking consume must be cancellable, but ask(), which looks up the partition count, is
+      // not. So the consume is sent as if the queue had one partition. If the queue has more, the
       // group rejects the call, and change() makes the consumer wait on all partitions.
       if constexpr (std::same_as<V, Consume>) {
         return false;
@@ -299,7 +300,8 @@ struct Spread<Api>::Round {
   DoneOf<V> done;
   std::optional<Settings> settings = {};  // to reopen the partitions if a Drop fails
   uint64_t at = 0;
-  // Purge and Redrive send several commands to a partition. Only the first has the idempotency key.
+  // Purge and Redrive send several commands to a partition. Only the first has the idempotency key,
+  // because the group would skip later commands with the same key as retries.
   bool is_first_step = true;
   typename V::Answer total = {};
 };
@@ -546,7 +548,8 @@ std::vector<Share<V>> Spread<Api>::shares_of(const V& verb, uint64_t partitions,
                                      : partition_of(message.key, partitions);
         });
     // Split the remaining fields of the Restore. Each deduplication id goes to the partition of its
-    // message. The message id `verb.through` goes only to the partition that owns that id.
+    // message. The newest message id at the time of the backup (`verb.through`) goes only to the
+    // partition that owns that id.
     for (uint64_t partition = 0; partition < partitions; ++partition) {
       V rest{.queue = verb.queue};
       std::copy_if(
@@ -570,7 +573,8 @@ std::vector<Share<V>> Spread<Api>::shares_of(const V& verb, uint64_t partitions,
     }
     return shares;
   } else if constexpr (std::same_as<V, Append>) {
-    // A writer always uses the same partition, which tracks the writer's last sequence number.
+    // Append deduplicates by the writer's last sequence number. That number is stored in one
+    // partition, so a writer must always use the same partition.
     return {{.partition = partition_of(verb.writer, partitions), .verb = verb}};
   } else {
     V rest = verb;  // the command for each partition keeps the lease or delay

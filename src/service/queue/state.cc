@@ -19,8 +19,8 @@ namespace {
 // evicted, for example because they are in flight, the new messages are rejected.
 constexpr size_t kDropScanMax = limits::kBatchItemsMax;
 
-// The size limit for the table plus the long bodies stored outside it. Both must fit into a
-// snapshot.
+// Long message bodies are stored outside the state machine's table, in the Spill. This limits the
+// size of both together, because a snapshot contains both.
 constexpr uint64_t kStoredBytesMax = 16 * limits::kQueueBytesMax;
 
 Status no_such_queue() { return Status(Code::kNotFound, "there is no such queue"); }
@@ -41,8 +41,8 @@ void set_if(const std::optional<T>& from, T& to) {
 
 }  // namespace
 
-// Returns the name of the command's queue, so that apply() can check that the queue is not
-// partitioned. Returns "" for the commands Partitioned and RunDue, which need no such check.
+// A command for a partitioned queue must be wrapped in Partitioned, or apply() rejects it. For that
+// check, this returns the queue name of an unwrapped command, and "" for Partitioned and RunDue.
 template <class Fields>
 std::string_view undivided(const Fields& fields) {
   if constexpr (std::same_as<Fields, Fenced>) {
@@ -182,9 +182,9 @@ Status State::become_partition(Queue& queue, const Partitioned& command) {
   Settings& settings = queue.record.settings;
   const bool is_same =
       settings.partitions == command.partitions && queue.record.partition == command.partition;
-  // If two clients configure different partition counts, partition 0 decides: it rejects the second
-  // client. In any other partition, a mismatching count can only be left over from an incomplete
-  // drop of the queue, so the count is overwritten.
+  // A client configures the partitions in order. So if two clients ask for different partition
+  // counts, partition 0 rejects the second client. In any other partition, a mismatching count can
+  // only be left over from an incomplete drop of the queue, so the count is overwritten.
   if (!is_same && command.partition == 0 && settings.partitions != 1) {
     return has_partitions(settings.partitions);
   }
@@ -202,7 +202,8 @@ Status State::become_partition(Queue& queue, const Partitioned& command) {
   ++wake_count_;
   settings.partitions = command.partitions;
   queue.record.partition = command.partition;
-  // The next id must be larger than all earlier ones, and id % partitions must be this partition.
+  // A message's id determines its partition (id % partitions). Move the id counter so that the next
+  // id belongs to this partition and is larger than all earlier ones.
   const uint64_t rounds = queue.record.last_message.value() / command.partitions;
   queue.record.last_message =
       MessageId((rounds + (rounds == 0 ? 0 : 1)) * command.partitions + command.partition);
@@ -277,8 +278,8 @@ State::Load State::load_of(const Queue* queue, const Produce& produce,
 }
 
 // Checks that the new messages fit within the queue's limits. With the setting `drops_oldest`, it
-// evicts old messages to make room. This cannot fail for a queue that Produce has just created,
-// because such a queue has no limits. So the caller never has to undo the creation.
+// evicts old messages to make room. Produce creates a missing queue before this check. Such a queue
+// has no limits, so the check passes and the creation never has to be undone.
 Status State::make_room(Queue& queue, const Load& load) {
   const Settings& settings = queue.record.settings;
   const auto over = [](uint64_t now, uint64_t more, uint64_t max) {
@@ -866,7 +867,8 @@ Status State::pass_fence(const Queue& queue, const Fence& fence, Stamp at) {
   return Status::success();
 }
 
-// Returns the last sequence number that a producer has sent, and when that record expires.
+// A producer may number its messages, so that the queue can drop those that it sends again. Returns
+// the last sequence number that a producer has sent, and when that record expires.
 FenceMark State::mark_of_writer(const Queue& queue, std::string_view writer, Stamp at) const {
   const auto record = table_.find(key_of(Kind::kWriter, queue.record.number, writer));
   FenceMark mark = record.has_value() ? mark_of(*record) : FenceMark();
@@ -1000,7 +1002,8 @@ Answer State::answer(const Peek& query) const {
   return page;
 }
 
-// Reports only the partition in this group. The caller (spread.h) merges the results of all groups.
+// Each partition of a queue is in a different Raft group, so this reports only one of them. The
+// caller (spread.h) merges the results of all groups.
 Answer State::answer(const Partitions& query) const {
   const Queue* const queue = find_staying(query.queue);
   if (queue == nullptr) {
@@ -1069,8 +1072,9 @@ Answer State::answer(const Copy& query) const {
   return page;
 }
 
-// Copies live and dead messages together, in the order of their ids. A message keeps its id when it
-// becomes a dead letter, so it is copied exactly once even if that happens between two pages.
+// Fills one page of a queue's backup with live and dead messages together, in the order of their
+// ids. A message keeps its id when it becomes a dead letter, so it is copied exactly once even if
+// that happens between two pages.
 bool State::copy_messages(const Queue& queue, MessageId after, Copied& page) const {
   Walk living(table_, Kind::kMessage, queue.record.number, after);
   Walk dead(table_, Kind::kDead, queue.record.number, after);
@@ -1098,7 +1102,7 @@ bool State::copy_messages(const Queue& queue, MessageId after, Copied& page) con
 bool State::copy_ids(const Queue& queue, std::string_view after, Copied& page) const {
   const std::string prefix = prefix_of(Kind::kDedup, queue.record.number);
   const std::string begin = key_of(Kind::kDedup, queue.record.number, after);
-  // The number of ids that still fit into the page.
+  // The number of deduplication ids that still fit into this page of the backup.
   size_t steps = limits::kBatchItemsMax;
   for (Table::Cursor at = table_.at_or_after(begin); at.valid() && at.key().starts_with(prefix);
        at.next()) {
@@ -1179,7 +1183,7 @@ void State::put_back(Queue& queue, const Restore::Message& message, Stamp at) {
 
 namespace {
 
-// An upper bound for the size of an entry including its body.
+// The maximum size of one table entry in a snapshot, including the message body that follows it.
 constexpr size_t kImageEntryBytesMax = 2 * limits::kValueBytesMax;
 
 // Describes the next item in the bytes of a snapshot: a table entry or the snapshot's trailer.
@@ -1388,8 +1392,8 @@ bool State::restore_message(const KeyParts& parts, std::string_view record) {
     if (!table_.find(key_of(Kind::kMessage, parts.queue, parts.id)) || !parse(record, course)) {
       return false;
     }
-    // This record is the delivery state of a message that was already restored as waiting. Move the
-    // message to its real state in the counts and indexes.
+    // In a snapshot, a message comes before its delivery state, so it was first counted and indexed
+    // as waiting. This record has its real state, so correct the counts and indexes.
     message = message_of(queue, parts.id);
     leave(queue, parts.id, message, {});
     enter(queue, parts.id, message, course);

@@ -57,7 +57,7 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
     // It must outlive the state machine.
     SpillDisk* disk = nullptr;
     uint64_t spill_block_bytes = Spill::kBlockBytes;  // must be equal on all replicas
-    // Size limit of the table; must be equal on all replicas.
+    // Size limit of the table that stores all queues of the group; must be equal on all replicas.
     uint64_t bytes_max = limits::kQueueBytesMax;
   };
   State() : State(Options{}) {}
@@ -75,8 +75,8 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   // Returns the number of partitions of the queue, as known to this group; 1 if there is no such
   // queue.
   [[nodiscard]] uint64_t partitions_of(std::string_view queue) const;
-  // Returns how many messages are available to blocked consumers. `subject` comes from awaited(),
-  // and encodes the queue's name and the partition count that the consumers assume.
+  // Returns how many messages are available to blocked consumers. `subject` identifies what they
+  // wait for (see awaited()): the queue's name and the partition count that the consumers assume.
   [[nodiscard]] uint64_t ready(std::string_view subject) const;
 
   // A counter that tells blocked consumers when to check again. It increases when a message becomes
@@ -156,15 +156,16 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   // Removes the message from the table. A long body, which is stored separately in spill_, is kept,
   // and its location is returned.
   Spilled take_out(Queue& queue, MessageId id, const Course& course);
-  // Removes a dead message from the table and returns its record.
+  // Removes a dead-lettered message from the table and returns its record.
   [[nodiscard]] std::string take_out_dead(Queue& queue, MessageId id);
   // Moves a long body to spill_, the storage outside the table, and records its location in the
   // message.
   void store_body(Stored& message);
   void remove_body(const Spilled& body);
-  // Loads the message body from spill_, if it is too long to be stored in the table.
+  // Long message bodies are stored apart from their records, in spill_, which can move them to
+  // disk. Loads the body if it is stored there.
   void fetch(Stored& message) const;
-  // Like view_of(), but first loads the body if it is stored outside the table.
+  // Returns the message as clients see it, after loading a separately stored body (fetch()).
   [[nodiscard]] MessageView view(MessageId id, Stored message, const Course& course) const;
   [[nodiscard]] Status check_room(size_t bytes) const;
   void bury(Queue& queue, MessageId id, Stamp at);
@@ -213,7 +214,8 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   std::string restoring_;         // an incomplete entry of the snapshot being restored
   bool has_new_numbers_ = false;  // last_number_ or spill_end_ must be saved
   uint64_t spilled_bytes_ = 0;    // total size of the bodies in spill_; derived from the table
-  // Timers; each item is a key of table_. This and the members below are rebuilt from the table.
+  // The timers for delays, leases and expiry, each with the key of its record in table_. This and
+  // the members below are rebuilt from the table.
   Due due_;
   Queues queues_;
   std::map<QueueNumber, Queue*> numbers_;

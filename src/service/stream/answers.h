@@ -263,7 +263,7 @@ struct Taken {
 };
 
 struct Completed {
-  // State files still needed; the worker may delete the others.
+  // The state files that are still needed after this checkpoint. The worker may delete the others.
   std::vector<std::string_view> keep = {};
   static void fields(auto& self, auto& io) { io("keep", self.keep); }
   bool operator==(const Completed&) const = default;

@@ -73,7 +73,8 @@ struct Submit {
   static constexpr Rule kFrom = {
       .max = limits::kNameBytesMax,
       .text =
-          "Name of a job whose state the new job starts with. The two jobs may have the same name.",
+          "Name of a job whose state the new job starts with. To replace an ended job and keep "
+          "its state, give the new job the same name.",
       .example = R"("clicks")"};
   static constexpr Rule kSavepoint = {.text =
                                           "Which savepoint of the job named in `from` to start "
@@ -106,8 +107,8 @@ struct Submit {
   std::string_view runner = {};
   std::string_view held = {};
   // A new job replaces an ended job of the same name. If this flag is set, the submission fails if
-  // that would discard the only copy of the old job's checkpoint. The user still needs that
-  // checkpoint if a worker later rejects the new job.
+  // that would discard the only copy of the old job's checkpoint. A worker validates the script
+  // only later, so without this check an invalid script could destroy the old state.
   bool keeps_checkpoint = false;
   static void fields(auto& self, auto& io) {
     io("job", self.job, kJobName);

@@ -198,7 +198,7 @@ Answer State::run(const Submit& command, const ApplyContext& context) {
 Status State::check_checkpoint_is_kept(const Submit& command) const {
   const Address address{command.pool, command.job};
   Spec old;
-  // A job that runs in Flink (`runner` is set) needs no check, because Flink stores its state.
+  // A job that runs in Flink (`runner` is set) has no checkpoint to lose: Flink stores its state.
   if ((command.from == command.job && command.savepoint == 0) || !find(Kind::kSpec, address, old) ||
       !old.runner.empty()) {
     return Status::success();
@@ -441,8 +441,8 @@ Answer State::run(const Complete& command, const ApplyContext& context) {
       rate_of(command.rows - std::min(command.rows, progress.rows), context.at - since);
   progress.load = command.load;
   job.interruptions = 0;
-  // Clear the job's error and failure count once the job has run for kRanWell. The error "a sink is
-  // full", the only one with a failure count of zero, is cleared at once: this checkpoint shows
+  // Clear the job's error and failure count once the job has run for kRanWell. A full sink sets an
+  // error without counting a failure. That error is cleared at once, because this checkpoint shows
   // that the sink has room again.
   if (job.course.failures == 0 || context.at - job.course.started_at > kRanWell) {
     job.course.failures = 0;

@@ -56,8 +56,8 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   [[nodiscard]] Answer query(const Query& query, Stamp now) const;
   // Returns the number of jobs of the pool that wait for a worker.
   [[nodiscard]] uint64_t ready(std::string_view pool) const;
-  // A counter that increases when a job starts to wait for a worker. It is local to this process
-  // and not replicated.
+  // A counter that increases when a job starts to wait for a worker. A change tells the node that a
+  // blocked worker may now get a job. The counter is not replicated.
   [[nodiscard]] uint64_t wake_count() const { return wake_count_; }
 
   [[nodiscard]] Stamp next_due() const { return due_.next(); }
@@ -118,8 +118,8 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   [[nodiscard]] Status begin_with(const Submit& command, const Address& job, JobRecord& record);
   [[nodiscard]] std::vector<std::string_view> needed_places(const Address& job) const;
   void save_report(const Address& job, const Complete& command, Stamp at);
-  // Fails if another job of the pool still needs the state file `place`, which the job `owner`
-  // wrote.
+  // A job that starts from the state of another job shares that job's state file. Fails if the file
+  // `place` of the job `owner` is still needed in this way, and so must not be deleted.
   [[nodiscard]] Status check_unused(const Address& owner, std::string_view place) const;
   // Puts the job at the back of the queue once `pause` has passed.
   static void wait_again(JobRecord& job, const ApplyContext& context, Duration pause);

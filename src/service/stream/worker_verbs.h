@@ -5,7 +5,7 @@
 //   take      waits for a job while it has a free slot
 //   beat      a heartbeat, several times per lease; the response lists the jobs it should run
 //   complete  commits a checkpoint. Once this entry is in the log, a restart begins from that
-//             checkpoint, and the worker emits the output rows that the checkpoint contains
+//             checkpoint, and the worker emits the output rows that it held back until the commit
 //
 // If a worker's lease expires without a heartbeat, the worker is considered lost, and other workers
 // take over its jobs with new fencing tokens. Any later request of the old worker about these jobs
@@ -77,8 +77,8 @@ struct Complete {
   using Answer = Completed;
   static constexpr Verb kVerb = {.name = "complete",
                                  .text =
-                                     "Commit a checkpoint, from which a restart will begin. `keep` "
-                                     "lists the files that are still needed.",
+                                     "Commit a checkpoint, from which a restart will begin. "
+                                     "The response lists the files that are still needed.",
                                  .rights = kToWork,
                                  .http = "POST /v1/stream-workers/{worker...}/complete",
                                  .reply = "keep"};
@@ -153,9 +153,9 @@ struct Complete {
     io("partitions", self.partitions, kPartitions);
     io("changes", self.changes, kChanges);
   }
-  // Estimates the encoded size of the metrics in this command, which are stored in addition to the
-  // checkpoint. A percentage takes one byte, a step index up to two bytes, and any other number up
-  // to ten.
+  // A worker reports the job's metrics with each checkpoint. This estimates their encoded size,
+  // which is limited. A percentage takes one byte, a step index up to two bytes, and any other
+  // number up to ten.
   [[nodiscard]] size_t report_bytes() const {
     size_t size = load.slowest.size();
     for (const SourceRows& source : load.sources) {
@@ -185,7 +185,7 @@ struct End {
   using Answer = Ended;
   static constexpr Verb kVerb = {
       .name = "end",
-      .text = "Report the outcome of an attempt to run a job. `state` is the new state of the job.",
+      .text = "Report the outcome of an attempt to run a job. Returns the job's new state.",
       .rights = kToWork,
       .http = "POST /v1/stream-workers/{worker...}/end",
       .reply = "state"};
@@ -247,7 +247,7 @@ struct Beat {
   static constexpr bool kIsHeartbeat = true;
   static constexpr Verb kVerb = {
       .name = "beat",
-      .text = "Send a worker's heartbeat. `jobs` lists the jobs that it should run.",
+      .text = "Send a worker's heartbeat. The response lists the jobs it should run.",
       .rights = kToWork,
       .http = "POST /v1/stream-workers/{worker...}/beat",
       .reply = "jobs"};

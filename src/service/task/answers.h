@@ -79,7 +79,8 @@ struct Taken {
   std::vector<Lease> tasks = {};
   std::vector<Run> runs = {};  // the runs that these tasks belong to, without duplicates
   // The sequence number of the worker's newest task lease. It is set only in push mode
-  // (Take::push). The worker passes it to the query Next as a cursor, to fetch only newer leases.
+  // (Take::push), in which the cluster assigns tasks without being polled. The worker passes it to
+  // the query Next as a cursor, to fetch only newer leases.
   Sequence last = {};
   static void fields(auto& self, auto& io) {
     io("tasks", self.tasks);
@@ -223,7 +224,7 @@ struct Counts {
   static constexpr Rule kExpired = {
       .text = "Task attempts whose worker was lost.", .metric = "attempts_lost", .counter = true};
   static constexpr Rule kSuperseded = {
-      .text = "Late results that set no verdict.", .metric = "superseded", .counter = true};
+      .text = "Results that came too late to count.", .metric = "superseded", .counter = true};
 
   uint64_t blocked = 0;
   uint64_t waiting = 0;

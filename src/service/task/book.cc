@@ -154,9 +154,9 @@ void Run::vacate(TaskNumber task, const Try& attempt) {
   worker.batches.erase(batch);
 }
 
-// Sets the run's outcome and its reason, unless the run already has an outcome. `record` is rebuilt
-// because it copies strings only on construction. Assigning to its field `reason` would store a
-// view that later dangles.
+// Sets the run's outcome and its reason, unless the run already has an outcome. The field `reason`
+// is only a view, and `record` copies strings only when it is constructed. So `record` is rebuilt;
+// an assigned view would dangle.
 void Run::stop(RunOutcome outcome, std::string_view reason) {
   if (record->outcome != RunOutcome::kNone) {
     return;
@@ -168,8 +168,9 @@ void Run::stop(RunOutcome outcome, std::string_view reason) {
   record = OwnedVerb<RunRecord>(next);
 }
 
-// Returns the index of the current log entry, or the run's previous sequence number plus one,
-// whichever is larger. The numbers thus increase strictly, even if one log entry needs several.
+// Returns a new attempt token or event id: the index of the current log entry, or the run's
+// previous number plus one if that is larger. The numbers thus increase strictly, even if one log
+// entry needs several.
 Sequence Run::next_sequence(const ApplyContext& context) {
   Sequence& last = record->last;
   last = std::max(last.next(), Sequence(context.index.value()));

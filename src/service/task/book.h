@@ -122,17 +122,16 @@ struct Run {
   // The workers that have declared themselves unable to execute this run's tasks. The key is the
   // worker's name, and the value is the id of the worker process that said so.
   std::map<std::string, Sequence, std::less<>> unfit = {};
-  // These two fields record which timers the run has in the timer queue (Due), so that
-  // Runs::schedule() can remove outdated timers. One timer fires at `deadline`. If `has_work` is
-  // set, another timer triggers the run's pending cleanup.
+  // The run has up to two timers in the timer queue (Due): one at `deadline`, and one for pending
+  // cleanup if `has_work` is set. They are recorded here so that Runs::schedule() can remove them
+  // when they are outdated.
   Stamp deadline = Stamp::never();
   bool has_work = false;
   bool stands = false;  // true while the run is in the scheduling queue (Pool::order)
   bool is_touched = false;
 
   // stand_in_line() adds a task to the run's queues of waiting tasks (`lines`), and leave_line()
-  // removes the task. A Task points into the table. It stays valid across calls of Run's methods,
-  // because they never change the table.
+  // removes the task. Run's methods never change the table, so the views in `task` stay valid.
   void stand_in_line(const Task& task, Shape& shape);
   void leave_line(const Task& task, Shape& shape);
   // stand() adds the run to the scheduling queue (Pool::order), and stand_down() removes it. The
@@ -274,7 +273,8 @@ struct Pool {
 // Returns the quota_exceeded error for a limit of the group; `what` names the limit.
 [[nodiscard]] Status full_of(std::string_view what);
 
-// The find functions return null if the object does not exist.
+// Holds all pools, runs and workers of a group. The find functions that return a plain pointer
+// return null if the object does not exist.
 class Book {
  public:
   using Pools = std::map<std::string, Pool, std::less<>>;
@@ -324,7 +324,8 @@ class Book {
   // REQUIRES: the run has the task.
   [[nodiscard]] Task task_of(const Run& run, TaskNumber number) const;
   [[nodiscard]] Course course_of(RunNumber run, TaskNumber number) const;
-  // REQUIRES: the run exists.
+  // True if the attempt was cancelled or timed out, but its process may still be running. REQUIRES:
+  // the run exists.
   [[nodiscard]] bool is_stopping(const Attempt& attempt) const {
     return runs_.at(attempt.run).stopping.contains({attempt.task, attempt.token});
   }

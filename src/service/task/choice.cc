@@ -12,8 +12,9 @@
 namespace quorate::service::task {
 namespace {
 
-// The maximum expected duration of a batch of tasks. With longer batches, one worker could still be
-// busy long after the others have finished the run.
+// Short tasks are leased in batches, which a worker can run in one process. This is the maximum
+// expected duration of a batch. With longer batches, one worker could still be busy long after the
+// others have finished the run.
 constexpr Duration kBatchDurationMax = Duration::seconds(1);
 // The lower bound for a batch's target duration. Each batch starts a process, so shorter batches
 // would spend too much of their time on startup.
@@ -53,8 +54,8 @@ std::optional<Choice> choose(const Book& book, const Worker& worker) {
   if (worker.record->draining || pool.order.empty()) {
     return std::nullopt;
   }
-  // Many runs share the same task requirements (shapes). Find the shapes that this worker satisfies
-  // first, so that each is checked once instead of once per run.
+  // A shape is a distinct set of task requirements, which many runs may share. Find the shapes that
+  // this worker satisfies first, so that each is checked once instead of once per run.
   std::vector<const Shape*> fitting;
   for (const auto& [key, shape] : pool.shapes) {
     if (shape.waiting > 0 && could_fit(worker, shape.needs) &&
@@ -95,8 +96,8 @@ std::optional<Choice> choose(const Book& book, const Worker& worker) {
   return std::nullopt;
 }
 
-// Thousands of idle workers may be checked after each log entry, so a negative result is cached
-// until the pool changes.
+// Returns true if a waiting task could be leased to the worker. Thousands of idle workers may be
+// checked after each log entry, so a negative result is cached until the pool changes.
 bool has_work(const Book& book, const Worker& worker) {
   if (worker.idle_at == worker.pool->changes) {
     return false;

@@ -26,9 +26,9 @@ struct NewLeases {
   uint64_t last = 0;  // number of the newest lease among them
 };
 
-// Returns the task that the worker should run next, if any. It normally comes from the first run in
-// Pool::order that has a fitting task. Occasionally the search starts at a random run, so that runs
-// of low priority do not starve.
+// Returns the task that the worker should run next, if any. Tasks are submitted in sets called
+// runs, which are searched in scheduling order (Pool::order) for a task that fits the worker.
+// Occasionally the search starts at a random run, so that runs of low priority do not starve.
 [[nodiscard]] std::optional<Choice> choose(const Book& book, const Worker& worker);
 // Returns true if choose() would find a task for the worker.
 [[nodiscard]] bool has_work(const Book& book, const Worker& worker);
@@ -36,12 +36,13 @@ struct NewLeases {
 // chosen task, followed by later tasks of the same run.
 [[nodiscard]] std::vector<TaskNumber> batch_of(const Book& book, const Choice& choice, size_t max);
 
-// Returns how many bytes a task adds to the response for a worker. The data that the tasks of a run
-// share is sent once per run; `runs` tracks the runs whose data has been counted already.
+// Returns how many bytes a task adds to the response for a worker. The tasks of a run have common
+// settings, which are sent only once. `runs` tracks the runs whose settings are already counted.
 [[nodiscard]] size_t leased_bytes(const Book& book, const Attempt& attempt,
                                   std::set<RunNumber>& runs);
-// Returns the worker's attempts whose lease number is larger than `after`, as many as fit into one
-// response. Cancelled attempts are left out.
+// The leases of a worker are numbered, so that it can ask for those that it has not seen yet.
+// Returns the attempts leased after number `after`, as many as fit into one response. Cancelled
+// attempts are left out.
 [[nodiscard]] NewLeases leased_after(const Book& book, const Worker& worker, Sequence after);
 // Builds the response that hands the leased tasks to the worker. The response contains string views
 // into the state machine's table.

@@ -62,8 +62,9 @@ class Dispatcher {
   void compare_held(const Take& command, Worker& worker, const ApplyContext& context);
   [[nodiscard]] Fate report(std::string_view pool, const TaskResult& result,
                             const ApplyContext& context);
-  // Releases the resources of a cancelled or timed-out attempt whose process has now exited. This
-  // may delete the Run object, if a client has dropped the run and only this attempt kept it alive.
+  // A cancelled or timed-out attempt keeps its resources until its process has exited. This
+  // function then releases them. It may delete the attempt's Run, if a client has already dropped
+  // that run.
   void end_stopping(const Attempt& attempt, const ApplyContext& context);
   uint64_t remove(Worker& worker, const ApplyContext& context);
 

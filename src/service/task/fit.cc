@@ -153,7 +153,8 @@ std::string readable(std::string_view name) {
 }
 
 std::vector<Holdup> Holdups::of(const Run& run) {
-  // The key is (!is_stuck, text), so that permanent obstacles sort before temporary ones.
+  // Counts the waiting tasks by reason. The key is (!is_stuck, text), so that permanent obstacles
+  // sort before temporary ones.
   std::map<std::pair<bool, std::string>, uint64_t> counts;
   for (auto at = run.lines.begin(); at != run.lines.end() && seen_ < limits::kTaskWhySeenMax;
        ++at) {

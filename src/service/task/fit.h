@@ -31,8 +31,9 @@ inline constexpr std::string_view kWhyDelayed = "the backoff before a retry has 
 class Holdups {
  public:
   [[nodiscard]] std::vector<Holdup> of(const Run& run);
-  // Explains why the run's tasks with the requirements `shape` are waiting. One query may examine
-  // at most kTaskWhySeenMax workers and labels. Beyond that limit, the explanation is empty.
+  // Explains why the run's tasks with the requirements `shape` are waiting. To bound the cost of a
+  // query, at most kTaskWhySeenMax workers and labels are examined in total. After that,
+  // explanations are empty.
   [[nodiscard]] const Holdup& of(const Run& run, const Shape& shape);
 
  private:

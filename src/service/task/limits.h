@@ -11,7 +11,7 @@ namespace quorate::limits {
 // files.
 inline constexpr size_t kTaskPayloadBytesMax = 256 * 1024;
 // The maximum size of the data that all tasks of a run share, such as environment variables. It is
-// sent to the worker with each lease.
+// sent to the worker each time a task is assigned (leased) to it.
 inline constexpr size_t kTaskSharedBytesMax = 256 * 1024;
 // The maximum length of a task's name. Test names are long: a path, a class, a function and its
 // parameters.
@@ -50,8 +50,8 @@ inline constexpr size_t kTaskHeldMax = 4'096;
 // The maximum number of distinct resource requirements (Shape) among the unfinished tasks of a
 // pool. Each scheduling decision checks all of them.
 inline constexpr size_t kTaskShapesMax = 1'024;
-// The maximum number of tests whose durations a group stores. When the limit is exceeded, a test
-// that has not run recently is evicted (approximate LRU).
+// The maximum number of tests whose durations a group stores in order to start the longest first.
+// When the limit is exceeded, a test that has not run recently is evicted (approximate LRU).
 inline constexpr size_t kTaskHistoryMax = 1'000'000;
 // The maximum number of retries of one task. A test that needs more should be fixed.
 inline constexpr size_t kTaskRetriesMax = 100;

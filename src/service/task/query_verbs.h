@@ -224,8 +224,8 @@ struct Workers {
   bool operator==(const Workers&) const = default;
 };
 
-// Lists the tasks of a run, each with the attempt that decided its verdict. A client can use the
-// list to verify the run's counters. Once the run has ended, every task must have a verdict, and
+// Lets a client verify that each task of a run was counted exactly once. Lists the tasks, each with
+// the attempt that decided its verdict. Once the run has ended, every task must have a verdict, and
 // the counters `submitted` and `ended` in the response must both equal the number of tasks.
 struct Audit {
   using Answer = ProofPage;

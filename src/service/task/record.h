@@ -53,8 +53,8 @@ struct KeyParts {
 
 [[nodiscard]] std::string totals_key();
 [[nodiscard]] std::string worker_key(std::string_view pool, std::string_view name);
-// For kRun and kShared, returns the table key of the run's record. A run can have many records of
-// the kinds kUnfit and kTask, so for these kinds the result is a key prefix.
+// Returns the table key of a run's record of this kind. If a run has many such records (kUnfit and
+// kTask), returns their common key prefix.
 [[nodiscard]] std::string run_key(Kind kind, RunNumber run);
 [[nodiscard]] std::string unfit_key(RunNumber run, std::string_view worker);
 [[nodiscard]] std::string task_key(RunNumber run, TaskNumber task, Part part);
@@ -185,8 +185,8 @@ struct RunRecord {
 };
 
 struct UnfitRecord {
-  // The registration number of a worker that has declared itself unable to execute this run's
-  // tasks. The worker becomes eligible again when it registers with a new number.
+  // A worker can declare itself unable to execute a run's tasks. This is the number of its
+  // registration at that time. The worker becomes eligible again when it registers again.
   Sequence instance = {};
   std::string_view text = {};
   static void fields(auto& self, auto& io) {

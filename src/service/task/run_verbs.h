@@ -216,7 +216,7 @@ struct Submit {
   static constexpr Rule kTasks = {.max = limits::kTaskBatchMax,
                                   .text = "The tasks, in order: up to 1,000."};
   static constexpr Rule kLast = {
-      .text = "These are the last tasks: the run ends when all tasks have ended (default: false).",
+      .text = "No more tasks will follow, so the run ends after its last task (default: false).",
       .example = "true"};
 
   std::string_view run = {};

@@ -31,9 +31,9 @@ size_t size_of_task(const Submit::Task& task) {
   return kRest + task.name.size() + task.payload.size() + task.arguments.size();
 }
 
-// Returns the name of the timer that triggers a run's pending cleanup. A timer's name is a table
-// key. The key of the run's record already names the deadline timer, so the cleanup timer borrows
-// another key of the same run: the key of its shared data.
+// Cancelling or erasing many tasks takes several log entries, and a timer triggers each next step.
+// Returns that timer's name, which must be a table key. The key of the run's record already names
+// the deadline timer, so this timer borrows the key of the run's shared data.
 std::string work_item(RunNumber run) { return run_key(Kind::kShared, run); }
 
 Stamp end_of_time(const RunRecord& run) {
@@ -174,8 +174,8 @@ Status Runs::check_tasks(const Run* run, const Submit& command, uint64_t first,
   return book_.has_room(bytes) ? Status::success() : full_of("bytes of tasks");
 }
 
-// Checks that the table has room for the run's new shared data. The check always passes if the data
-// does not grow.
+// Checks that the table has room for `plan.shared`, the data that workers receive with each task of
+// the run. The check always passes if the data does not grow.
 Status Runs::check_shared(const Run* run, const Plan& plan) const {
   const size_t size = plan.shared.value_or("").size();
   const auto before =
@@ -262,7 +262,8 @@ Answer Runs::run(const Rerun& command, const ApplyContext& context) {
     if (others > limits::kTaskAfterOfBatchMax) {
       return Status(Code::kTooLarge, "these tasks wait for too many others: retry fewer at a time");
     }
-    // Drop the dependencies. They have all ended, and their task numbers refer to the old run.
+    // The copy in the new run gets no dependencies. They have all ended, and their task numbers are
+    // only valid in the original run.
     task->after = task->after_success = {};
     submit.tasks.push_back(std::move(*task));
   }
@@ -404,7 +405,8 @@ bool Runs::purge(Run& run) {
   return true;
 }
 
-// Updates the run's two timers: its deadline, and the timer that resumes unfinished cleanup.
+// Updates the run's two timers: its deadline, and the timer that continues cancelling or erasing
+// its tasks if one log entry was not enough.
 void Runs::schedule(Run& run) {
   const std::string key = run_key(Kind::kRun, run.number);
   const Stamp deadline = deadline_of(*run.record);

@@ -23,7 +23,8 @@ class Runs {
   Runs(Table& table, Due& due, Book& book, Tasks& tasks)
       : table_(table), due_(due), book_(book), tasks_(tasks) {}
 
-  // Sets how many tasks the next command may cancel or erase. Called before each command.
+  // Large runs are cancelled or erased over several commands, to keep each command short. Sets how
+  // many tasks the next command may cancel or erase. Called before each command.
   void begin(uint64_t steps = limits::kTaskStepMax) { steps_left_ = steps; }
   void spend(uint64_t steps) { steps_left_ -= std::min(steps_left_, steps); }
   Answer run(const Submit& command, const ApplyContext& context);

@@ -186,8 +186,9 @@ std::string_view reason_of(const RunRecord& run) {
   return failed_too_often ? "too many failures" : run.reason;
 }
 
-// A worker always sends a message when it times a task out. A timeout without a message therefore
-// came from the cluster's own deadline (result_deadline() in tasks.cc).
+// Returns the failure message of an attempt. A worker that stops a task for a timeout always
+// reports a message. A timeout without a message therefore came from the cluster's own deadline
+// (result_deadline() in tasks.cc).
 std::string_view message_of(const Try& last) {
   return last.verdict == Verdict::kTimedOut && last.message.empty()
              ? "its worker did not stop it in time"
@@ -407,7 +408,7 @@ Answer answer(const Book& book, const Events& query) {
   }
   EventPage page;
   size_t bytes = 0;
-  // Merge the changes of ended and of unfinished tasks, in the order of their sequence numbers.
+  // Ended and unfinished tasks are indexed separately. Merge both indexes by sequence number.
   auto ended = run->ended.upper_bound(query.after);
   auto changed = query.only_ends ? run->changed.end() : run->changed.upper_bound(query.after);
   while (page.tasks.size() < page_of(query.limit) && bytes <= limits::kScanBytesMax &&
@@ -499,9 +500,10 @@ Answer answer(const Book& book, const Workers& query) {
   return page;
 }
 
-// Tells the worker which attempts to stop. Cancelled attempts are included even if the heartbeat
-// does not mention them, for example because the worker has not received them yet. Their resources
-// and locks stay reserved until the worker confirms that they are not running.
+// Responds to a worker's heartbeat with the task attempts that the worker must stop. Cancelled
+// attempts are included even if the heartbeat does not mention them, for example because the worker
+// has not received them yet. Their resources and locks stay reserved until the worker confirms that
+// they are not running.
 Answer answer(const Book& book, const Beat& query) {
   const Result<const Worker*> found = book.find_instance(query.pool, query.worker, query.instance);
   RETURN_IF_ERROR(found);

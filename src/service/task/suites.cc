@@ -9,7 +9,7 @@ namespace {
 // The expected duration is a moving average, in which the old value weighs this many times as much
 // as a new sample.
 constexpr int64_t kOldShare = 3;
-// The number of tests that are sampled for one eviction.
+// If statistics for too many tests are stored, the least recently run of this many is evicted.
 constexpr int kForgetAmong = 16;
 
 }  // namespace
@@ -22,7 +22,7 @@ void Suites::remember(const std::string& key, const Outcome& outcome, Stamp at) 
   if (test.runs == 0) {
     test.expected = outcome.duration;
   } else if (!outcome.has_failed) {
-    // Computed from the difference, because a weighted sum of long durations could overflow.
+    // Update the moving average by the difference, because a weighted sum could overflow.
     test.expected = test.expected + (outcome.duration - test.expected) / (kOldShare + 1);
   }
   ++test.runs;
@@ -40,8 +40,8 @@ void Suites::remember(const std::string& key, const Outcome& outcome, Stamp at) 
   table_.put(key, bytes);
 }
 
-// Evicts one test if too many are stored. To approximate LRU, it examines kForgetAmong tests,
-// starting at the cursor hand_, and evicts the least recently run.
+// Evicts the statistics of one test if too many are stored. To approximate LRU, it examines
+// kForgetAmong tests, starting at the cursor hand_, and picks the least recently run.
 void Suites::forget_a_test() {
   if (tests_ <= tests_max_) {
     return;

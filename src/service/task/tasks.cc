@@ -207,8 +207,8 @@ void Tasks::add(Run& run, TaskNumber number, const Submit::Task& given) {
   Task task = {.number = number, .spec = given};
   const std::string_view suite = run.record->settings.suite;
   if (given.expected == Duration() && !suite.empty()) {
-    // Store the expected duration with the task. It is the task's sort key, so it must not change
-    // when the suite's history does.
+    // Copy the duration estimate from the suite's history into the task. Waiting tasks are sorted
+    // by this estimate, so it must not change when the history does.
     task.spec.expected = suites_.expected(test_key(run.pool->name, suite, given.name));
   }
   run.record->tasks = number.value();
@@ -244,8 +244,9 @@ void Tasks::lease(Run& run, TaskNumber number, const Worker& worker, Sequence to
   Course next = task.course;
   next.state = TaskState::kRunning;
   ++next.tries;
-  // Each change of a task needs a unique sequence number, and the attempt's token can serve as that
-  // number. But the tasks of a batch share a token, so all except the first get a new number.
+  // Clients page through task changes by sequence number, so each change needs a unique number. The
+  // attempt's token can serve as that number. But the tasks of a batch share a token, so all except
+  // the first get a new number.
   next.changed = run.changed.contains(token) ? run.next_sequence(context) : token;
   next.until = result_deadline(task.spec, context.at);
   next.last = {.token = token,
@@ -269,8 +270,9 @@ Fate Tasks::record_result(Run& run, const Task& task, const Try& result,
   next.losses += is_lost ? 1 : 0;
   next.failures += has_failed ? 1 : 0;
   run.record->counts.attempts_lost += is_lost ? 1 : 0;
-  // touch_totals() marks the record of totals as dirty. That is needed even if no worker was lost:
-  // the record also holds the test history's eviction cursor, which suites_.remember() may move.
+  // touch_totals() marks the record of totals as dirty. That is needed even if no worker was lost,
+  // because suites_.remember() below may change another field of that record: the position at which
+  // old test histories are evicted next.
   book_.touch_totals().attempts_lost += is_lost ? 1 : 0;
   const TaskNumber number = task.number;
   const uint64_t retries = task.spec.retries.value_or(settings.retries);
@@ -361,7 +363,8 @@ uint64_t Tasks::end_unrun(Run& run, TaskNumber number, Verdict verdict,
   return others / kOthersPerStep;
 }
 
-// Undoes a lease. If the task had an earlier attempt, that attempt becomes its newest one again.
+// Undoes the lease of a task that the worker hands back without having started it. If the task had
+// an earlier attempt, that attempt becomes its newest one again.
 bool Tasks::give_back(const Attempt& attempt, const ApplyContext& context) {
   Run* const run = book_.find_run(attempt.run);
   if (run == nullptr || !run->running.contains(attempt.task)) {
@@ -411,9 +414,9 @@ bool Tasks::resume(Run& run, const Attempt& attempt, const Worker& worker,
   next.changed = run.next_sequence(context);
   next.until = result_deadline(task.spec, next.last.started_at);
   next.last.verdict = Verdict::kNone;
-  // The worker has registered again, so the numbering of its leases has restarted. Give this lease
-  // a current number. The worker fetches only leases above the largest number that it has seen, so
-  // the old, larger number would make the worker skip new leases.
+  // The worker was declared lost and has registered again, so the numbering of its leases has
+  // restarted. Give this lease a current number. The worker fetches only leases above the largest
+  // number that it has seen, so the old, larger number would make the worker skip new leases.
   next.last.lease = worker.record->leases;
   change(run, task, next);
   return true;
@@ -478,8 +481,9 @@ void Tasks::begin_stopping(Run& run, TaskNumber number) {
   enter_stopping(run, task, task.course.last);
 }
 
-// Clears the attempt's `stopping` flag. The newest attempt of a task is stored in the task's state
-// (Course), while an older attempt has a record of its own.
+// An attempt that was cancelled or timed out is marked `stopping` while its process may still be
+// running. This function clears that flag. The newest attempt of a task is stored in the task's
+// state (Course), while an older attempt has a record of its own.
 bool Tasks::end_stopping(Run& run, const Attempt& attempt) {
   if (run.stopping.erase({attempt.task, attempt.token}) == 0) {
     return false;

@@ -49,8 +49,8 @@ class Tasks {
   // current command's work limit (Runs::spend()).
   [[nodiscard]] uint64_t end_unrun(Run& run, TaskNumber number, Verdict verdict,
                                    const ApplyContext& context);
-  // Releases the resources and locks that a cancelled or timed-out attempt kept until its process
-  // exited. Returns false if the attempt is not in Run::stopping.
+  // A cancelled or timed-out attempt keeps its resources and locks until its process has exited.
+  // Releases them. Returns false if the attempt is not in that state (Run::stopping).
   [[nodiscard]] bool end_stopping(Run& run, const Attempt& attempt);
   // Called when a task's timer fires. A task in backoff becomes ready to run again. For a running
   // task, the current attempt is recorded as timed out.

@@ -49,9 +49,9 @@ inline constexpr Rule kHeld = {
     .example = R"(["3-17-4711"])",
     .each = &kAttempt};
 
-// Registers a process under a worker name, and fences off any earlier process with that name. The
-// first Take of the new process requeues the attempts of the old process, except those in
-// Take::held.
+// Registers a process under a worker name, and fences off any earlier process with that name. When
+// the new process first asks for tasks (Take), the tasks leased to the old process are requeued,
+// except those that it lists in Take::held.
 struct Register {
   using Answer = Registered;
   static constexpr Verb kVerb = {.name = "register",
@@ -112,10 +112,11 @@ struct Return;
 // Leases at most `limit` tasks that fit the worker's free resources. If no task fits, the Api
 // blocks the call and tries again later.
 //
-// The worker lists all its attempts in `held`. If a leased attempt is missing there, the cluster
-// assumes that the worker never received it, and requeues the task as if it had never been leased.
-// So a worker must list each attempt until its result is acknowledged. The worker must also send
-// only one Take at a time, each with a higher `number`.
+// An attempt is one execution of a leased task. The worker lists all its attempts in `held`. If a
+// leased attempt is missing there, the cluster assumes that the worker never received it, and
+// requeues the task as if it had never been leased. So a worker must list each attempt until its
+// result is acknowledged. The worker must also send only one Take at a time, each with a higher
+// `number`.
 struct Take {
   using Answer = Taken;
   static constexpr Verb kVerb = {
@@ -167,15 +168,15 @@ struct Take {
   bool operator==(const Take&) const = default;
 };
 
-// Hands back attempts that the worker has not started, for example because it is full or shutting
-// down.
+// Hands back leased tasks (attempts) that the worker has not started, for example because it is
+// full or shutting down.
 struct Return {
   using Answer = Returned;
   static constexpr Verb kVerb = {
       .name = "return",
       .text =
-          "Return tasks that have not started. This does not count as an attempt. With `unfit`, "
-          "the worker gets no more tasks from the same runs.",
+          "Return tasks that have not started. This does not count as an attempt. Set `unfit` "
+          "if the worker cannot run them: it then gets no more tasks from the same runs.",
       .rights = kToWork,
       .http = "POST /v1/attempts/return",
       .reply = "count",
@@ -222,8 +223,10 @@ struct Report {
   static constexpr Verb kVerb = {
       .name = "report",
       .text =
-          "Report how attempts ended. `fates` gives the effect of each result, in the same order. "
-          "Whatever its effect, the result is acknowledged and need not be sent again.",
+          "Report how attempts ended. In the response, `fates` says what became of each result, in "
+          "order: counted (final), repeated (the task is retried), known (a duplicate), "
+          "superseded (too late) or unknown (no such attempt). "
+          "In every case, the result is acknowledged and need not be sent again.",
       .rights = kToWork,
       .http = "POST /v1/attempts/report",
       .reply = "fates",
@@ -346,7 +349,8 @@ struct Next {
                                  .http = "POST /v1/workers/{worker...}/next",
                                  .reply = "tasks"};
   static constexpr Rule kAfter = {
-      .text = "The field `last` of the latest response to take or next.", .example = "0"};
+      .text = "Skip tasks already received: pass `last` from the latest take or next response.",
+      .example = "0"};
 
   std::string_view worker = {};
   std::string_view pool = kDefaultPool;

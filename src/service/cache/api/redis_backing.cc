@@ -15,10 +15,11 @@ namespace {
 using service::cache::Backing;
 using service::cache::Region;
 
-// Both scripts reject an access whose fencing token (ARGV[1]) is below the largest token seen so
-// far (stored at KEYS[2]). Tokens are compared as zero-padded strings, because Lua's numbers have
-// only 53 bits. KEYS[2] has a TTL of one week, so that it still exists if a paused process resumes
-// and sends an old write.
+// A delayed write from the cache must not overwrite a newer value in Redis. So both scripts reject
+// an access whose fencing token (ARGV[1]) is below the largest token seen so far (stored at
+// KEYS[2]). Tokens are compared as zero-padded strings, because Lua's numbers have only 53 bits.
+// KEYS[2] has a TTL of one week, so that it still exists if a paused process resumes and sends an
+// old write.
 constexpr std::string_view kLoadScript = R"(
 local seen = redis.call('GET', KEYS[2])
 if seen and seen > ARGV[1] then return {'late'} end

@@ -2,9 +2,9 @@
 // RedisBacking: Redis servers as the backing store of cache regions. Keys and values are stored
 // unchanged, so other programs can use them too.
 //
-// Every access carries a fencing token and runs as a Lua script. The script rejects the access if
-// it has already seen a larger token for the same hash slot. Redis stores the largest token of each
-// of the 16,384 slots in the keys quorate:fence:*.
+// A delayed write must not take effect after a newer access. So every access carries a fencing
+// token and runs as a Lua script, which rejects the access if it has seen a larger token for the
+// same hash slot. The largest token of each slot is stored in the keys quorate:fence:*.
 #pragma once
 
 #include <map>

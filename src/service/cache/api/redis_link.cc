@@ -145,7 +145,7 @@ void RedisLink::connect() {
     return self->connection_ != connection;
   };
   // The connection attempt needs its own timeout, because the kernel would keep trying for minutes.
-  // During a reconnect, new calls are rejected, so no call's timeout could end the attempt.
+  // The timeouts of pending calls do not suffice, because no calls are accepted during a reconnect.
   world_.timer.start(world_.clock.now() + kCallTimeout, [weak = weak_from_this(),
                                                          connection = connection_] {
     const auto self = weak.lock();

@@ -53,7 +53,7 @@ class RedisLink : public std::enable_shared_from_this<RedisLink> {
       : world_(world), address_(std::move(address)), socket_(world.io) {}
 
   void call(const std::vector<std::string_view>& words, Done done);
-  // Returns the error with which calls are currently rejected, or ok.
+  // Fails while the link is reconnecting after an error. Calls are rejected during that time.
   [[nodiscard]] Status ready() const;
   // Fails all pending calls and closes the connection for good. Socket and timer callbacks that run
   // later do nothing.

@@ -109,7 +109,7 @@ Taken write(Client& client, const V& verb, const std::vector<std::string_view>& 
 }
 
 // CACHE.PUT region key value [TTL ms]; CACHE.CAS region key value [VERSION n] [TTL ms];
-// CACHE.STORE region key value load [TTL ms]
+// CACHE.STORE region key value load [TTL ms], where `load` is the token from CACHE.LOAD
 template <class V>
 Taken write_one(Client& client, Arguments arguments) {
   // Insert the word "value" before the value, which clients pass as the third positional argument.

@@ -29,10 +29,11 @@ inline constexpr std::chrono::milliseconds kPauseBetweenWaits(50);
 [[nodiscard]] Exit lock_downgrade(Session& session);
 [[nodiscard]] Exit lock_release(Session& session);
 
-// Implemented in cli_run.cc.
+// `quorate lock run`: runs a command while holding a lock. Implemented in cli_run.cc.
 [[nodiscard]] Exit lock_run(Session& session);
 
-// Returns the user's --domain flag, if any. Every lock request must forward it to the server.
+// Returns the --domain flag, if given, which selects the namespace of the locks. Every lock request
+// must forward it to the server.
 [[nodiscard]] inline client::Texts domain_of(const Session& session) {
   return passed(session, {"--domain"});
 }

@@ -204,7 +204,8 @@ class Claim {
   // Records which locks and permits the owner holds before the acquire is sent. If the response is
   // lost, fate_of() compares with these counts to tell whether the acquire was granted.
   void note_held(const service::lock::OwnerDetails& owner);
-  // Returns the fencing token. REQUIRES: the owner has been created in the cluster.
+  // Acquires the locks, waiting up to `wait`, and returns the fencing token. REQUIRES: the lock
+  // owner, which holds the locks under one lease, has been created in the cluster.
   [[nodiscard]] Result<uint64_t> acquire(Duration wait, const IsOver& is_over);
   // Cancels the wait, or releases what was granted. Another thread may call this during acquire(),
   // which then sends no further requests. Each request of this function ends within `timeout`.
@@ -233,8 +234,8 @@ class Claim {
   // those it held before. This is needed once the cluster has forgotten the request's idempotency
   // key.
   [[nodiscard]] Result<Fate> fate_of(client::HttpClient& http, const IsOver& is_over) const;
-  // Repeats a request with its idempotency key to learn its outcome, without waiting for the grant.
-  // A queued request stays queued.
+  // Resends an acquire request with the same idempotency key, only to learn its outcome. If the
+  // request is still queued for the locks, it stays queued, and this call does not wait for it.
   [[nodiscard]] Result<Fate> ask_again(client::HttpClient& http, Request request) const;
 
   const Session& session_;
@@ -313,7 +314,7 @@ Result<Claim::Fate> Claim::fate_of(client::HttpClient& http, const IsOver& is_ov
   const auto owner = send(http, lock::OwnerOf{who_}, {.idempotent = true, .is_over = is_over});
   RETURN_IF_ERROR(owner);
   if (!owner->has("wait")) {
-    return Status(Code::kCorrupted, "the response does not describe an owner");
+    return Status(Code::kCorrupted, "the response does not describe a lock owner");
   }
   if (owner->wait.state == lock::WaitState::kWaiting) {
     return Fate{.ticket = owner->wait.ticket.value()};
@@ -422,7 +423,7 @@ class Keeper {
 Keeper::Keeper(client::Options options, client::Call renewal, Duration lease,
                Clock::time_point since)
     : lease_(client::nanos(lease)), good_until_(since + lease_) {
-  // An attempt that hangs must leave time for another one before the lease expires.
+  // A renewal request that hangs must time out early enough for a retry before the lease expires.
   options.timeout = Duration::nanos(lease.nanos() / 3);
   options.try_timeout = Duration::nanos(lease.nanos() / 6);
   thread_ = std::thread([this, options, call = std::move(renewal)] { run(options, call); });
@@ -614,7 +615,7 @@ void give_up(const Session& session, const Plan& plan) {
   (void)client::ask(http, lock::Close{plan.who()}, {}, domain_of(session));
 }
 
-// The wait may last a day, so the user is told who holds the lock.
+// Prints who holds each lock, so that the user knows the reason for a possibly long wait.
 void tell_whom_it_waits_for(Session& session, const Plan& plan) {
   const Arguments& arguments = session.arguments();
   const bool is_exclusive = !arguments.has("--shared") && !arguments.has("--permits");

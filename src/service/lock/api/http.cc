@@ -103,7 +103,8 @@ constexpr Parameter kOfOld[] = {kDomain, kKeyParameter, kTimeoutParameter};
 constexpr Parameter kOfWatch[] = {
     {"name", In::kQuery, "string", "Watches one lock, with its holders and waiters."},
     {"prefix", In::kQuery, "string", "Watches all locks whose names begin with this prefix."},
-    {"format", In::kQuery, "string", "lines (default) or events."},
+    {"format", In::kQuery, "string",
+     "'lines' for JSON lines (default), or 'events' for server-sent events."},
     kDomain,
     {"Accept", In::kHeader, "string", "text/event-stream is the same as format=events."}};
 

@@ -22,7 +22,8 @@ namespace {
 // The minimum time between two queries of a watch, so that a busy lock does not cause an event for
 // every log entry.
 constexpr Duration kPagePause = Duration::millis(10);
-// The minimum time between two scans if this node has no replica and must ask another node.
+// A watch polls its locks in repeated scans. This is the minimum time between two scans if this
+// node has no replica and must ask another node.
 constexpr Duration kAskPause = Duration::millis(250);
 // A scan of many locks is expensive, so the pause after it grows with the number of pages.
 constexpr Duration kRestPerPage = Duration::millis(50);
@@ -45,8 +46,8 @@ class LockStream final : public EventStream<verb::WatchClient> {
   }
 };
 
-// Each scan reads all watched locks, page by page, and sends those that have changed since the last
-// scan.
+// A watch on locks, implemented by polling. Each scan reads all watched locks, page by page, and
+// sends those that have changed since the last scan.
 class LockWatches::LockWatch final : public verb::Watch {
  public:
   struct Scope {

@@ -27,7 +27,7 @@ constexpr Flag kFence = {"--fence", "LOCK=TOKEN",
                          "fail if the queue has seen a larger fencing token of this lock"};
 constexpr Flag kFenceDomain = {"--fence-domain", "N",
                                "the domain of the lock in --fence (default: 0)"};
-constexpr Flag kDead = {"--dead", "", "show only the dead messages"};
+constexpr Flag kDead = {"--dead", "", "show only the dead-lettered messages"};
 
 constexpr Flag kProduceFlags[] = {
     {"--file", "FILE", "read the message from a file; '-' is standard input"},
@@ -51,7 +51,7 @@ constexpr Flag kPeekFlags[] = {{"--limit", "N", "maximum number of messages to s
                                kDead};
 const Command kCommands[] = {
     {"produce", "NAME [BODY|-]", "Send a message; prints its number.",
-     "When it returns, the message is on the disks of a majority. The first message creates "
+     "On success, a majority of replicas has the message on disk. The first message creates "
      "the\nqueue. "
      "Examples:\n"
      "  quorate queue produce jobs 'resize 4711'\n"
@@ -184,8 +184,8 @@ Exit queue_produce(Session& session) {
   });
 }
 
-// If a response is lost, the retry does not return the same messages. They stay in flight, and are
-// delivered again when their lease expires.
+// Receives messages and prints them. If a response is lost, its messages stay in flight, so the
+// retry gets others. They are delivered again when their lease expires.
 Exit queue_consume(Session& session) {
   const Arguments& arguments = session.arguments();
   const Result<uint64_t> limit = parse_whole(arguments.value("--limit").value_or("1"), "--limit");

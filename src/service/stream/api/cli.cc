@@ -214,7 +214,8 @@ const Command kCommands[] = {
      1,
      list},
     {"status", "JOB", "Show the state, progress and errors of a job.",
-     "'quorate stream explain' describes the steps. BUSY is the load of each thread.\n"
+     "Lists the steps of the job's queries, which 'quorate stream explain' describes.\n"
+     "The column BUSY is the load of each thread.\n"
      "Example:\n  quorate stream status clicks",
      kStatusFlags, 1, 1, stream_status},
     {"resume", "JOB", "Restart a job that has ended, from its last checkpoint.",

@@ -82,8 +82,8 @@ void report_jobs(const Led& led, Metrics& metrics) {
   }
 }
 
-// Submitting a job takes several steps: GuardedApi reads the existing job, and then writes. Other
-// commands of a Redis pipeline must not run in between, so Submit is flagged to run alone.
+// Returns the service's commands, with Submit flagged so that it does not overlap with other
+// commands of a Redis pipeline.
 std::span<const verb::VerbInfo> guarded_verbs() {
   static const std::vector<verb::VerbInfo> kVerbs = [] {
     std::vector<verb::VerbInfo> rows;

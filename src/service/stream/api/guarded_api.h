@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-// GuardedApi: the Api through which all protocols call the stream service. It keeps a new
-// submission from discarding the only checkpoint of an ended job, by setting
-// Submit::keeps_checkpoint. The field is set only once the cluster's format level supports it.
+// GuardedApi: the Api through which all protocols call the stream service. A new job replaces an
+// ended job of the same name. This class sets Submit::keeps_checkpoint, so that a submission fails
+// rather than discard the only copy of the old job's checkpoint. Older releases do not know that
+// field, so it is set only once the cluster's format level supports it.
 #pragma once
 
 #include <concepts>
@@ -14,7 +15,8 @@ namespace quorate::service::stream {
 
 class GuardedApi;
 
-// A tag type that is never instantiated. It makes verb::ApiOf<Guarded> resolve to GuardedApi.
+// Generic code finds the Api of a state machine M with verb::ApiOf<M>. Using this tag type as M
+// selects GuardedApi. The type is never instantiated.
 struct Guarded : State {
   using Api = GuardedApi;
 };

@@ -177,7 +177,7 @@ const Command kRunsCommands[] = {
      "Example:\n  quorate runs results nightly-17 --which failed --details", kResultFlags, 1, 1,
      run_results},
     {"audit", "RUN", "Prove that no task was lost and none counted twice.",
-     "Checks which log entries assigned each task to a worker and recorded its result.\n"
+     "Checks that each task has a verdict, and that the totals of the run match.\n"
      "Example:\n  quorate runs audit nightly-17",
      kPoolOnly, 1, 1, run_audit},
     {"tests", "SUITE", "Show the history of the tests of a suite.",

@@ -52,7 +52,7 @@ constexpr Duration kPause = Duration::millis(50);
 // Backpressure: the stream pauses while this many bytes are waiting to be sent to the client.
 constexpr size_t kRoomBytes = 256 * 1024;
 
-// A connection that follows one run.
+// Streams the task changes of one run to one HTTP client.
 class RunStream : public std::enable_shared_from_this<RunStream> {
  public:
   RunStream(const RunStreams& parts, const task::Events& query, bool events, Responder responder)

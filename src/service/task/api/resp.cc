@@ -130,11 +130,13 @@ constexpr Row kTaskCommands[] = {
      "MEMORY, LOCK, LABEL, ALONE, AFTER, EXPECTED, TIME_LIMIT, RETRIES.",
      start_submit},
     {"task.report", -3, kChange, 1, 1, 1, "task", kSince,
-     "Reports how an attempt ended, such as passed, failed or skipped. Returns the effect of the "
-     "result. Options: DURATION, CODE, MESSAGE, OUTPUT, VALUE, FINAL, POOL.",
+     "Reports how an attempt ended, such as passed, failed or skipped. Returns what the cluster "
+     "did with the result, such as 'counted', or 'superseded' if it came too late. "
+     "Options: DURATION, CODE, MESSAGE, OUTPUT, VALUE, FINAL, POOL.",
      start_report},
     {"task.register", -2, kChange, 1, 1, 1, "task", kSince,
-     "Registers a worker. Returns its instance number. Options: POOL, CPU, MEMORY, LABEL, LEASE.",
+     "Registers a worker. Returns a number that identifies this worker process. "
+     "Options: POOL, CPU, MEMORY, LABEL, LEASE.",
      start_register},
 };
 
