@@ -82,24 +82,11 @@ void report_jobs(const Led& led, Metrics& metrics) {
   }
 }
 
-// Returns the service's commands, with Submit flagged so that it does not overlap with other
-// commands of a Redis pipeline.
-std::span<const verb::VerbInfo> guarded_verbs() {
-  static const std::vector<verb::VerbInfo> kVerbs = [] {
-    std::vector<verb::VerbInfo> rows;
-    for (const verb::VerbInfo& row : verb::verbs_of<stream::Guarded>()) {
-      rows.emplace_back(row).is_ordered_by_scope = row.verb.name == stream::Submit::kVerb.name;
-    }
-    return rows;
-  }();
-  return kVerbs;
-}
-
 }  // namespace
 
 ServiceInfo describe_stream() {
   ServiceInfo info = describe<stream::State>();
-  info.verbs = guarded_verbs;
+  info.verbs = verb::verbs_of<stream::Guarded>;
   info.make_api = verb::AnyApi::make<stream::Guarded>;
   info.report_objects = report_jobs;
   info.live = [](const Hosted& machine, Stamp now) -> LiveView {
