@@ -53,9 +53,9 @@ bool HomeCalls::begin(GroupId id, Group& group, Queue& finished) {
   const HomeRequest& request = newest->request;
   if (request.changes() && ++group.changes[std::string(request.key)] > 1) {
     // An earlier write of this key is still queued, so the new write normally just waits behind it.
-    // The exception is a conditional write (Condition::kNumber): it may release a client's short
-    // lock ("claim") on the key, for which the earlier write may be waiting. So for such a write,
-    // tell the caller to scan the whole queue.
+    // But the earlier write may be waiting for a lock on the key. The holder releases that lock
+    // with a write that carries its fencing number (Condition::kNumber). Such a write must be able
+    // to overtake, so tell the caller to scan the whole queue.
     return request.condition == HomeRequest::Condition::kNumber;
   }
   return may_serve(id, group, ports_.now()) &&

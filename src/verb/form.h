@@ -115,8 +115,9 @@ class QuietSink : public FieldSink {
   [[nodiscard]] bool omits() const override { return false; }
 };
 
-// FieldInput: the visitor that fills a verb from a source. It reports errors to the source, so call
-// FieldSource::finish() afterwards. The lists of the verb must be empty at the start.
+// FieldInput: fills the fields of a request struct from client input, such as a JSON body. It
+// reports errors to the source, so call FieldSource::finish() afterwards. REQUIRES: the struct's
+// list fields are empty.
 class FieldInput final : public MutableVisitor {
  public:
   explicit FieldInput(FieldSource& source) : source_(source) {}

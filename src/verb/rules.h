@@ -73,8 +73,8 @@ struct Rule {
   // the field for the remaining time, and `age` the field for the elapsed time.
   std::string_view left = {};
   std::string_view age = {};
-  // The version of the command or query (Verb::version) in which this field was added. Stored
-  // records have no versions; there, any value above 0 means "added after the first release".
+  // The version of the command or query (Verb::version) in which this field was added. In a record
+  // of the stored state, any value above 0 marks a new field that older records may lack.
   uint8_t since = 0;
   bool or_zero = false;  // zero is allowed even below `min`, and means "use the default"
   // The value to use if a client omits the field; for a duration, in milliseconds.

@@ -364,8 +364,8 @@ def test_a_user_that_is_deleted_while_it_waits_gets_nothing(shared, log_in, comm
 
 def test_a_login_does_not_carry_watched_keys_into_another_keyspace(log_in):
     link = log_in("shop", "watch secret")
-    assert "watches keys" in link.ask("auth jobs jobs-password")
-    assert "watches keys" in link.ask("hello 2 auth jobs jobs-password")
+    assert "keys are watched" in link.ask("auth jobs jobs-password")
+    assert "keys are watched" in link.ask("hello 2 auth jobs jobs-password")
 
 
 def test_a_flood_of_wrong_passwords_from_the_same_address_does_not_block_a_login(shared, log_in):

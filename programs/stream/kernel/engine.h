@@ -125,7 +125,8 @@ class Engine {
   // impossible.
   void translate_for_flink();
   // Returns true if validation (only_check()) was incomplete, because the script needs something
-  // that only the machine that will run it has, such as a local file.
+  // that only the machine that will run it has, such as a local file. read() has then left out that
+  // statement and all later ones.
   [[nodiscard]] bool has_stopped_checking() const;
   // Enables Python functions and get_key(). Call it before read(). `outside` must outlive all
   // queries that this engine compiles.

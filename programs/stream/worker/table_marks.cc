@@ -443,6 +443,7 @@ Status TableMarks::check_owner(const Mark& mark, const std::string& field,
 // function sends each partition a no-op write with the ended job's lock name and our own, newer
 // fencing token. The partition then rejects the suspended worker's older token. The ended job can
 // still be resumed, because it would get a token that is newer than ours.
+// REQUIRES: the job is in our pool, because tokens are ordered only within a pool.
 Status TableMarks::fence_off(const Mark& mark, const std::string& pool,
                              const std::string& job) const {
   const auto client = client_of_(mark.keyspace);

@@ -250,7 +250,8 @@ const Command kKvCommands[] = {
      "Binary data goes into \"key_base64\" and \"value_base64\". Keys that change during the\n"
      "export may have their old or their new value. For a consistent copy, use quorate backup.\n"
      "Lists, sets, hashes and streams need --format resp. That format exports all 16\n"
-     "Redis databases, unless you choose one with --keyspace. Examples:\n"
+     "Redis databases of the keyspace, unless --keyspace names a single database, such as\n"
+     "default, db3 or shop:db3. Examples:\n"
      "  quorate kv export --prefix user: users.jsonl\n"
      "  quorate kv export --format resp | redis-cli --pipe",
      kExportFlags, 0, 1, kv_export},

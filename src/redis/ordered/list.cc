@@ -67,9 +67,9 @@ class List::Blocks {
       next();
     }
   }
-  // The first constructor starts at `row`, and the second at the list's last block. Both cursors
-  // move towards the tail of the list.
+  // Starts at the block in `row`, and moves towards the tail of the list.
   Blocks(List& list, Rows::Cursor row) : list_(list), row_(std::move(row)) {}
+  // Visits only the list's last block.
   explicit Blocks(List& list) : list_(list), end_(End::kLast) {}
 
   [[nodiscard]] bool valid() const { return end_.has_value() || row_.has_value(); }

@@ -30,9 +30,9 @@
 
 namespace quorate::resp {
 
-// A client id that must be unique across nodes is node number * kIdsPerNode + a counter. Clients
-// get such ids when several server processes on one machine share a port. The factor is small
-// enough to keep those ids below 2^53, so that JavaScript clients can represent them exactly.
+// With --processes, several nodes share one port and appear as one Redis server, so their client
+// ids must not collide. Each id is then node number * kIdsPerNode + a counter. The factor keeps the
+// ids below 2^53, so that JavaScript clients can represent them exactly.
 inline constexpr uint64_t kIdsPerNode = 10'000'000'000;
 
 struct ServerOptions {

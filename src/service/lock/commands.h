@@ -90,10 +90,11 @@ inline constexpr Rule kWaitLimit = {
     .max = limits::kSessionTtlMillisMax,
     .text = "How long to wait until the lock is free (default: do not wait).",
     .example = R"("5s")"};
-inline constexpr Rule kInBackground = {.text =
-                                           "Respond at once, and leave the request in the lock's "
-                                           "queue. Poll the owner's 'wait' route for the outcome.",
-                                       .is_local = true};
+inline constexpr Rule kInBackground = {
+    .text =
+        "If true, the server responds at once, and the request stays in the lock's queue. Poll GET "
+        "/v1/lock-owners/{owner}/wait for the outcome.",
+    .is_local = true};
 
 struct OwnerRef {
   DomainId domain = {};

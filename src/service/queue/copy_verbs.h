@@ -37,7 +37,9 @@ struct Copy {
   static constexpr Rule kAfterId = {.max = limits::kNameBytesMax,
                                     .text = "Continue after this deduplication id."};
   static constexpr Rule kThrough = {
-      .text = "The last message number in the backup. Copy it from the previous response."};
+      .text =
+          "Copy this from the previous response. It is 0 until all messages have been read, and "
+          "then the number of the last message."};
   static constexpr Rule kPartition = {
       .text = "The partition to read (default: 0). Each partition is copied separately."};
 

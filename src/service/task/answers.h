@@ -438,7 +438,8 @@ struct EventPage {
 };
 
 struct Submitted {
-  static constexpr Rule kFirst = {.text = "The position in the run of the request's first task."};
+  static constexpr Rule kFirst = {
+      .text = "The index, within the run, of the first task that this request submitted."};
   uint64_t first = 0;
   uint64_t added = 0;
   uint64_t known = 0;  // tasks that were skipped because an earlier request had added them

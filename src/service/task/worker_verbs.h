@@ -341,13 +341,14 @@ struct Beat {
 // numbers, so the worker can safely repeat the query if a response is lost.
 struct Next {
   using Answer = Taken;
-  static constexpr Verb kVerb = {.name = "next",
-                                 .text =
-                                     "Get the tasks that were assigned to a worker in push mode "
-                                     "(see `take`). If there are none, wait.",
-                                 .rights = kToWork,
-                                 .http = "POST /v1/workers/{worker...}/next",
-                                 .reply = "tasks"};
+  static constexpr Verb kVerb = {
+      .name = "next",
+      .text =
+          "Wait for the tasks that the cluster has assigned to this worker on its own initiative. "
+          "The cluster does that for workers that have chosen push mode in `take`.",
+      .rights = kToWork,
+      .http = "POST /v1/workers/{worker...}/next",
+      .reply = "tasks"};
   static constexpr Rule kAfter = {
       .text = "Skip tasks already received: pass `last` from the latest take or next response.",
       .example = "0"};
