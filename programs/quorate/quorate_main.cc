@@ -103,8 +103,8 @@ int run_completion(const Words& words) {
 }
 
 quorate::cli::Exit run_bench(const Words& words, quorate::cli::Io& io) {
-  return quorate::cli::hand_over_to({"quorate-bench", "the bench program", "./dev build bench"},
-                                    words, io);
+  return quorate::cli::hand_over_to(
+      {"quorate-bench", "the bench program", "./dev build bench", "quorate"}, words, io);
 }
 
 int run_version(const Words&) {

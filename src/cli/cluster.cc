@@ -59,6 +59,12 @@ std::string counted(uint64_t count, const std::string& noun) {
   return std::to_string(count) + " " + noun + (count == 1 ? "" : "s");
 }
 
+// Returns true if the cluster is new and still waits for some of its founding nodes. Advice about
+// lost majorities or upgrades would then be misleading.
+bool awaits_founders(const json::object& status) {
+  return text_at(status, "ready_why").starts_with("the cluster has not been created yet");
+}
+
 std::string summary(const json::object& status) {
   const std::vector<json::object> groups = objects_at(status, "groups");
   const uint64_t wanted = get_number(status, "replication");
@@ -89,7 +95,7 @@ std::string summary(const json::object& status) {
           (ready == "yes" ? "ready" : "NOT READY: " + text_at(status, "ready_why")) +
           "; replicas of the groups that it leads are at most " + std::to_string(lag) +
           " entries behind\n";
-  if (led < groups.size() && ready != "yes") {
+  if (led < groups.size() && ready != "yes" && !awaits_founders(status)) {
     text +=
         "A group without a leader cannot be read or written until a majority of its nodes is up.\n"
         "Start the missing nodes, and do not delete any data directory. If a majority is lost,\n"
@@ -111,6 +117,9 @@ std::string round_trip_of(const json::object& node) {
 }
 
 std::string upgrade_note(const json::object& status) {
+  if (awaits_founders(status)) {
+    return "A new cluster starts when all of its nodes are running.\n";
+  }
   const std::string state = text_at(status, "upgrade");
   const std::string text = "format level " + text_at(status, "format_level") + " is active";
   if (state == "in_progress") {

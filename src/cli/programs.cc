@@ -28,9 +28,8 @@ Exit hand_over_to(const OtherProgram& program, std::vector<std::string> words, I
   ::execv(beside.c_str(), arguments.data());
   ::execvp(arguments.front(), arguments.data());
   io.error("quorate: " + std::string(program.what) + " is not installed: there is no " + beside +
-           ", and it is not on the PATH.\n"
-           "To build it, run this in a clone of Quorate: " +
-           std::string(program.build) + "\n");
+           ", and it is not on the PATH.\nInstall the package " + std::string(program.package) +
+           "_*.deb, or run this in a clone of Quorate: " + std::string(program.build) + "\n");
   return Exit::kUsage;
 }
 

@@ -12,9 +12,10 @@
 namespace quorate::cli {
 
 struct OtherProgram {
-  std::string_view name;   // "quorate-stream"
-  std::string_view what;   // "the stream engine"
-  std::string_view build;  // the command that builds it in a clone
+  std::string_view name;     // "quorate-stream"
+  std::string_view what;     // "the stream engine"
+  std::string_view build;    // the command that builds it in a clone
+  std::string_view package;  // the Debian package that contains it
 };
 
 [[nodiscard]] std::string path_beside(const OtherProgram& program);

@@ -211,6 +211,9 @@ void print_next_steps(const NewCluster& cluster) {
     std::cerr << "  " << cluster.directory << "/node-" << index + 1 << "  to  "
               << cluster.machines[index].front() << "\n";
   }
+  if (!cluster.shared_hosts.empty()) {
+    std::cerr << "When your load balancer is running, use its name as the host in the URL below.\n";
+  }
   std::cerr << "To use the command line, run: . " << cluster.directory << "/client.env\n"
             << "Redis clients must trust " << cluster.directory << "/ca.pem.\n"
             << "This URL contains the root token, which has all rights:\n";

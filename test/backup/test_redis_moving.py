@@ -214,11 +214,13 @@ def test_one_database_moves_into_a_keyspace_by_tls_and_with_a_password(ours, tmp
     with real_redis(tmp_path, "--tls-port", str(secure), "--tls-auth-clients", "no",
                     "--tls-cert-file", certificate, "--databases", "32",
                     "--tls-key-file", certificate.with_suffix(".key")) as old:
-        send(old, "ACL SETUSER ada on >p@ss/ ~* +@all", "SET a 1", "SELECT 20", "SADD s x")
+        send(old, "ACL SETUSER ada on >p@ss/ ~* +@all", "SET a 1", "SELECT 20", "SADD s x",
+             "CONFIG SET requirepass secret")
         url = f"rediss://ada:p%40ss%2F@127.0.0.1:{secure}"
         trusting = ["--redis-authority", str(authority)]
         for words, error in (([url + "/20"], b"certificate verify failed"),
                              ([url.replace("p%40", "q"), *trusting], b"WRONGPASS"),
+                             ([f"rediss://127.0.0.1:{secure}", *trusting], b"REDISCLI_AUTH"),
                              ([url, *trusting], b"database 20 needs a keyspace"),
                              ([url + "/x"], b"give redis://")):
             done = run(ours, "kv", "import", *words)

@@ -58,6 +58,13 @@ def eventually(action, errors=(redis.RedisError,)):
             time.sleep(0.1)
 
 
+def check_status_of_incomplete_cluster(made):
+    status = subprocess.run(["sh", "-c", '. "$1/client.env" && "$0" cluster status', BINARY, made],
+                            capture_output=True, text=True, timeout=60, check=False).stdout
+    assert "still waits for node 3" in status
+    assert "upgrade" not in status and "majority" not in status
+
+
 def test_the_printed_url_reaches_a_cluster_with_tls_and_access_control(directory):
     # The generated ports are fixed, so each test process uses its own loopback addresses.
     hosts = [f"127.{100 + os.getpid() // 256 % 100}.{os.getpid() % 256}.{n}" for n in (1, 2, 3)]
@@ -66,7 +73,9 @@ def test_the_printed_url_reaches_a_cluster_with_tls_and_access_control(directory
     assert done.returncode == 0, done.stderr
     url, authority = done.stdout.strip(), str(made / "ca.pem")
     with contextlib.ExitStack() as stack:
-        nodes = [stack.enter_context(running(made / f"node-{n}")) for n in (1, 2, 3)]
+        nodes = [stack.enter_context(running(made / f"node-{n}")) for n in (1, 2)]
+        eventually(lambda: check_status_of_incomplete_cluster(made), errors=AssertionError)
+        nodes.append(stack.enter_context(running(made / "node-3")))
         clients = [redis.Redis.from_url(url.replace(hosts[0], host), ssl_ca_certs=authority,
                                         ssl_check_hostname=True) for host in hosts]
         assert eventually(lambda: clients[0].set("greeting", "hello"))

@@ -128,10 +128,16 @@ Status RedisPeer::connect(const RedisUrl& url, const std::string& authority) {
     (void)::setsockopt(descriptor, SOL_SOCKET, option, &kRedisSilence, sizeof(kRedisSilence));
   }
   RETURN_IF_ERROR(url.is_tls ? add_tls(url.host, authority) : Status::success());
-  return ask(!url.user.empty()       ? Strings{"AUTH", url.user, url.password}
-             : !url.password.empty() ? Strings{"AUTH", url.password}
-                                     : Strings{"PING"})
-      .status();
+  const Status status = ask(!url.user.empty()       ? Strings{"AUTH", url.user, url.password}
+                            : !url.password.empty() ? Strings{"AUTH", url.password}
+                                                    : Strings{"PING"})
+                            .status();
+  if (status.message().find("NOAUTH") != std::string::npos) {
+    return Status(status.code(),
+                  "the Redis at " + url.host +
+                      " needs a password: put it into the URL, or set REDISCLI_AUTH");
+  }
+  return status;
 }
 
 bool RedisPeer::connect_locally(const std::string& path) {

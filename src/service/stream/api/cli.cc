@@ -36,7 +36,8 @@ constexpr std::string_view kEngineCommands[] = {"run",   "explain", "validate",
 // workers and by "quorate stream export".
 constexpr std::string_view kNotForPeople[] = {"take", "complete", "end", "leave", "beat", "state"};
 
-constexpr OtherProgram kEngine = {"quorate-stream", "the stream engine", "./dev build stream"};
+constexpr OtherProgram kEngine = {"quorate-stream", "the stream engine", "./dev build stream",
+                                  "quorate-stream"};
 
 struct Script {
   std::string name;
