@@ -131,7 +131,7 @@ TEST(commands, wrong_usage_says_so_and_where_to_look) {
       {kv_main, {"put", "k", "v", "--file", "f"}, "give a value or --file"},
       {kv_main, {"put", "k", "v", "--if-absent", "--if-version", "1"}, "at most one"},
       {kv_main, {"cas", "k", "v"}, "exactly one"},
-      {kv_main, {"del", "a", "b", "--if-value", "x"}, "one key"},
+      {kv_main, {"del", "a", "b", "--if-value", "x"}, "a single key"},
       {kv_main, {"incr", "k", "x"}, "'x' is not a whole number"},
       {kv_main, {"decr", "k", "-9223372036854775808"}, "is not a whole number"},
       {kv_main, {"set-range", "k", "x", "v"}, "OFFSET must be a whole number"},

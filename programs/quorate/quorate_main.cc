@@ -209,7 +209,7 @@ std::vector<Topic> node_topics() {
            "check an audit log",
            quorate::server::audit_main,
            {},
-           {{"verify", "verify the log's hash chain"}},
+           {{"verify", "verify the hash chain of the log"}},
            {{"--after", "chain hash of the preceding log"},
             {"--with", "a chain hash that the log must contain"}}},
           {"bench",
@@ -219,7 +219,7 @@ std::vector<Topic> node_topics() {
            {{"core"}, {"kv"}, {"embedded"}, {"lock"}, {"queue"}, {"cache"}, {"tasks"}},
            {{"--quick", "finish within 40 seconds"},
             {"--json", "also write a JSON file"},
-            {"--only", "run only one benchmark"},
+            {"--only", "select measurements by ID prefix"},
             {"--dir", "where the nodes keep their data"}}}};
 }
 

@@ -198,7 +198,7 @@ Status Job::check(const kernel::Statement& statement) const {
   }
   if (tables_.contains(statement.table.name)) {
     return Status(Code::kInvalidArgument,
-                  "table " + statement.table.name + " cannot be redefined: a query uses it");
+                  "table " + statement.table.name + " already exists, and cannot be redefined");
   }
   if (statement.table.is_view) {
     return Status::success();

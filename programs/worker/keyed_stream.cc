@@ -157,7 +157,7 @@ Result<KeyedStream> KeyedStream::connect(const std::string& address, const std::
   SSL_set_app_data(stream.tls_.get(), &own);
   if (SSL_connect(stream.tls_.get()) != 1) {
     return Status(Code::kNotFound,
-                  address + " failed the TLS handshake: it does not have this run's secret key");
+                  address + " failed the TLS handshake: it may not have this run's secret key");
   }
   stream.run_ = run;
   return stream;
@@ -174,7 +174,7 @@ Result<KeyedStream> KeyedServer::accept(runner::Descriptor socket) const {
   SSL_set_app_data(stream.tls_.get(), &own);
   if (SSL_accept(stream.tls_.get()) != 1) {
     return Status(Code::kUnauthenticated,
-                  "TLS handshake failed: the client does not have the secret key of a known run");
+                  "TLS handshake failed: the client may not have the secret key of a known run");
   }
   stream.run_ = std::move(own.run);
   return stream;

@@ -33,7 +33,7 @@ struct Run {
     kBlocking = 2,  // one command, which may block its client
     kEffects = 3,   // the writes that the leader recorded while it ran a script
   };
-  // Whether a script adds data is only known once the leader runs it. So the node that the client
+  // Nobody knows whether a script adds data until the leader runs it. So the node that the client
   // is connected to says in advance whether growth is allowed, based on its own free memory. The
   // same applies to the other commands that only the leader executes.
   enum class Growth : uint8_t {

@@ -514,7 +514,7 @@ def test_a_key_that_is_evicted_during_a_restore_does_not_remain(directory, tmp_p
             return is_cut_off and len(pushes) == 3
         with Interfering(cluster.nodes[1], evict) as proxy:
             done = proxy.restore(path, "--prefix", "list")
-        assert done.returncode != 0 and (is_cut_off or b"it was evicted" in done.stderr), done
+        assert done.returncode != 0 and (is_cut_off or b"key was evicted" in done.stderr), done
         assert [client.ttl(key) > 0 for key in client.keys()] == [True] * is_cut_off
 
 

@@ -531,5 +531,5 @@ def test_a_restore_goes_on_behind_a_key_that_is_refused(ours, directory, tmp_pat
         assert run(target, "keyspace", "change", "default", "--bytes-max", "1000").returncode == 0
         said = run(target, "restore", str(tmp_path / "all.qb"), "--force")
         assert said.returncode == 1 and b"1 key(s) could not be restored" in said.stderr, said
-        assert b"the first is large" in said.stderr, said
+        assert b"first failure: large" in said.stderr, said
         assert send(port, "SELECT 1", "LLEN small")[1] == 1

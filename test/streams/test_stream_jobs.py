@@ -324,7 +324,7 @@ def test_flink_gets_all_of_a_job_or_nothing(tmp_path, directory, keep):
                ("count(*)", "ntile(2) OVER (PARTITION BY window_end ORDER BY page)",
                 "the window function"),
                ("key = 'page'", "key = 'upper(page)'", "the key of table pages"),
-               ("-- The", "CREATE TABLE t AS FROM 'x.csv'; --", "statements that use the files")]
+               ("-- The", "CREATE TABLE t AS FROM 'x.csv'; --", "statements that use a worker's")]
     with Gateway() as flink, Cluster(directory, count=1) as cluster, \
             Workers(cluster.start(), tmp_path) as workers:
         runner = ("--runner", f"flink={flink.url}")

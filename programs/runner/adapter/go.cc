@@ -114,7 +114,7 @@ Result<Found> plan_go(const SuiteRequest& request) {
   list.words = joined(joined(list.words, line.build_flags), line.packages);
   const std::vector<std::string> packages = lines_of(output_of(list).value_or(""));
   if (packages.empty()) {
-    return undivided(std::move(whole), request, "'go list' returned no packages");
+    return undivided(std::move(whole), request, "'go list' failed or found no packages");
   }
   Found found;
   // Packages without tests get a command too, because `go test` still compiles and vets them.

@@ -86,7 +86,7 @@ Word word_at(Call& call, std::string_view value, Span span) {
   return word;
 }
 
-// As in Redis 7.4, BITCOUNT and BITPOS validate their range before they look up the key, so an
+// BITCOUNT and BITPOS validate their range before they look up the key, as in Redis 7.4, so an
 // invalid range is an error even if the key is missing. Older releases did not, and all replicas
 // must agree, so this applies only once the cluster's format version (`level`) is at least 1.
 void bitcount(Call& call) {

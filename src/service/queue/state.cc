@@ -378,8 +378,7 @@ Answer State::run(const Consume& command, const ApplyContext& context) {
          expired < limits::kExpireItemsMax) {
     const MessageId id = queue->turns.first().id;
     const Stored message = message_of(*queue, id);
-    // Check the TTL here too. The command that removes expired messages (RunDue) may be late, and
-    // an expired message must never be delivered.
+    // The periodic removal of expired messages may be late, so check the TTL before delivery.
     if (message.expires_at <= context.at) {
       ++expired;
       remove(*queue, id);
@@ -545,8 +544,7 @@ Answer State::run(const Redrive& command, const ApplyContext& context) {
     return no_such_queue();
   }
   Moved moved{.through = command.through};
-  // Limit the bytes moved per command: bodies may be read from disk, which stalls every replica.
-  size_t bytes = 0;
+  size_t bytes = 0;  // limited, because reading bodies from disk stalls every replica
   for (const MessageId id : first_of(*queue, Kind::kDead, moved.through, moved.more)) {
     if (bytes >= limits::kScanBytesMax) {
       moved.more = true;
@@ -1002,8 +1000,7 @@ Answer State::answer(const Peek& query) const {
   return page;
 }
 
-// Each partition of a queue is in a different Raft group, so this reports only one of them. The
-// caller (spread.h) merges the results of all groups.
+// Reports only this Raft group's partition of the queue. The caller (spread.h) merges all of them.
 Answer State::answer(const Partitions& query) const {
   const Queue* const queue = find_staying(query.queue);
   if (queue == nullptr) {
