@@ -208,9 +208,10 @@ def test_an_expired_certificate_is_called_that(directory):
     for words in ("req -new -key node-1.key -subj /CN=node-1 -out request "
                   "-addext subjectAltName=IP:127.0.0.1",
                   "x509 -req -in request -copy_extensions copy -CA ca.pem -CAkey ca.key "
-                  "-days -1 -out node-1.pem"):
+                  "-days 0 -out node-1.pem"):
         subprocess.run(["openssl", *words.split()], check=True, timeout=60, capture_output=True,
                        cwd=secured.certs)
+    time.sleep(2)  # until it has expired; OpenSSL 3.5 refuses a negative number of days
     with secured.cluster:
         secured.node.start()
         secured.cluster.wait(lambda: "" if "listen" in secured.node.log_text() else "it starts")

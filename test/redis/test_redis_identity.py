@@ -57,6 +57,9 @@ def identity(port):
     hello = link.ask("hello 2")
     found["hello"] = {name: value for name, value in zip(hello[::2], hello[1::2])
                       if name not in ("id", "version")}
+    # Redis 8 lists its built-in vector sets as a module.
+    found["hello"]["modules"] = [each for each in found["hello"]["modules"]
+                                 if "vectorset" not in each]
     found["first of role"] = link.ask("role")[0]
     info = fields(link.ask("info"))
     for name in ("redis_mode", "role", "cluster_enabled", "sentinel_masters"):
