@@ -56,7 +56,7 @@ def test_what_one_node_has_left_is_restored_into_a_new_cluster(directory, tmp_pa
                               capture_output=True, text=True, timeout=60, check=False)
         assert seen.returncode == 3 and "A majority is lost for good" in seen.stdout, seen
         done = run(cluster, "backup", rescue, "--survivor")
-        assert done.returncode == 2 and b"specify it with --node" in done.stderr, done
+        assert done.returncode == 2 and b"name it with --node" in done.stderr, done
         done = subprocess.run([BINARY, "backup", rescue, "--survivor", "--node", address],
                               capture_output=True, timeout=60, check=False)
         assert done.returncode == 0, done.stderr
