@@ -465,6 +465,9 @@ def test_a_restore_does_not_count_expired_keys_as_stored(directory, tmp_path, op
         cluster.wait(lambda: "" if client.dbsize() == 2 else "the keys have not expired")
         client.flushall()
         done = run(cluster, "restore", path, "--json", *options)
+        # Expired fields are invisible at once, but their hash exists until the leader removes it.
+        assert client.get("k3") is None and client.hget("k4", "f") is None
+        cluster.wait(lambda: "the hash has not been removed" if b"k4" in client.keys() else "")
         assert json.loads(done.stdout)["stored"] == len(client.keys()) == 2, done
         assert json.loads(done.stdout)["expired"] == 2
 
