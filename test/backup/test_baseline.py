@@ -145,6 +145,20 @@ def test_a_node_opens_the_data_directory(directory, files):
         assert_has_the_data(cluster.start(), files)
 
 
+def test_level_0_refuses_a_job_that_could_replace_a_checkpoint(directory, files):
+    with Cluster(directory, count=1, settings=SETTINGS, data={1: files / "data"}) as cluster:
+        with http_to(cluster.start()) as http:
+            def submit():
+                return http.post("/v1/jobs/early/submit", json={"script": "SELECT 2"},
+                                 headers={"Idempotency-Key": "replace"})
+
+            assert run(cluster, "stream", "cancel", "early").returncode == 0
+            assert "upgrade finalize" in submit().text
+            assert http.get("/v1/jobs/early").json()["script"] == "SELECT 1"
+            assert run(cluster, "cluster", "upgrade", "finalize").returncode == 0
+            assert [submit().json()["created"] for _ in range(2)] == [True, True]
+
+
 def test_a_stream_that_only_level_0_allows_is_copied_exactly_or_refused(directory, files):
     path = str(files / "odd.qb")
     with Cluster(directory, count=1, settings=SETTINGS, data={1: files / "data"}) as cluster:

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 // GuardedApi: the Api through which all protocols call the stream service. A new job replaces an
 // ended job of the same name. This class sets Submit::keeps_checkpoint, so that a submission fails
-// rather than discard the only copy of the old job's checkpoint. Older releases do not know that
-// field, so it is set only once the cluster's format level supports it.
+// rather than discard the only copy of the old job's checkpoint. The field needs format level 1,
+// so a cluster at level 0 refuses every submission that could discard a checkpoint.
 #pragma once
 
 #include <concepts>
@@ -30,7 +30,10 @@ class GuardedApi final : public verb::Api<State> {
   uint64_t call(const V& request, const verb::CallOptions& options, verb::DoneOf<V> done) {
     if constexpr (std::same_as<V, Submit>) {
       Submit guarded = request;
-      guarded.keeps_checkpoint = proposer().active_level() > 0;
+      // The flag must depend only on the request, because a retry with the same idempotency key
+      // must have the same encoding. A held submission never replaces a job.
+      const bool resumes = request.from == request.job && request.savepoint == 0;
+      guarded.keeps_checkpoint = !resumes && request.held.empty();
       return verb::Api<State>::call(guarded, options, std::move(done));
     } else {
       return verb::Api<State>::call(request, options, std::move(done));
