@@ -300,10 +300,10 @@ Status RdbServer::start(const std::string& path, RedisPeer& peer) {
     }
     problems += "\n  " + program + ": " + status.message();
   }
-  return Status(
-      Code::kPreconditionFailed,
-      path + " is an RDB file. Reading it requires a Redis or Valkey server in PATH, at least " +
-          "as new as the one that wrote it." + problems);
+  return Status(Code::kPreconditionFailed,
+                "cannot read the RDB file " + path + problems +
+                    "\nThe file must be intact, and PATH must have a Redis or Valkey server that "
+                    "is at least as new as the one that wrote it.");
 }
 
 Status RdbServer::try_program(const std::string& program, RedisPeer& peer) {
