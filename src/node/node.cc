@@ -7,10 +7,21 @@
 #include "base/limits.h"
 #include "base/mutant.h"
 #include "base/prng.h"
+#include "meta/state.h"
 #include "node/replicas.h"
 
 namespace quorate::node {
 namespace {
+
+// True if this replica of the meta group has applied the entry that founded the cluster.
+bool has_cluster_map(const Group* replica) {
+  if (replica == nullptr || replica->state().is_rebuilding()) {
+    return false;
+  }
+  const auto* state =
+      state::typed<meta::State>(replica->machine().service(state::ServiceId::kMeta));
+  return state != nullptr && state->map().settings.cluster_id != 0;
+}
 
 // Returns a number that identifies this start of the process. It differs between any two starts of
 // a node, unless the wall clock and the monotonic clock both repeat their values.
@@ -94,9 +105,13 @@ void Node::shut_down() {
 // on the group's leader, which may not know yet that the format has been enabled.
 void Node::propose(const state::Command& command, state::Done done) {
   if (command.level > context_.active_level && !MUTANT(newer_commands_need_one_node)) {
-    return done(
-        Status(Code::kPreconditionFailed, state::not_finalized("the request", command.level)), {},
-        {command.group, {}, {}, id()});
+    // A node with a new data directory is at level 0 until it learns the level from the meta group.
+    const bool is_level_known = context_.active_level > 0 || has_cluster_map(group(GroupId()));
+    const Status refusal =
+        is_level_known
+            ? Status(Code::kPreconditionFailed, state::not_finalized("the request", command.level))
+            : Status(Code::kUnavailable, "this node has not loaded the cluster map yet");
+    return done(refusal, {}, {command.group, {}, {}, id()});
   }
   requests_.propose(command, std::move(done));
 }

@@ -114,6 +114,22 @@ TEST_F(UpgradeTest, a_new_cluster_of_a_newer_release_needs_no_finalization) {
   EXPECT_TRUE(is_active(kNewer));
 }
 
+TEST_F(UpgradeTest, a_node_that_does_not_know_the_level_yet_gives_a_retryable_error) {
+  const auto refusal_at = [this](uint8_t level) {
+    state::Command command;
+    command.level = level;
+    Code code = Code::kOk;
+    machines_.at(NodeId(1))->node->propose(
+        command, [&](const Status& status, std::string_view, const state::Origin&) {
+          code = status.code();
+        });
+    return code;
+  };
+  EXPECT_EQ(refusal_at(kOlder), Code::kUnavailable);
+  ASSERT_TRUE(settles(Duration::seconds(15))) << unfinished();
+  EXPECT_EQ(refusal_at(kNewer), Code::kPreconditionFailed);
+}
+
 TEST_F(UpgradeTest, only_the_operator_finalizes_and_only_when_all_nodes_are_upgraded) {
   ASSERT_TRUE(settles(Duration::seconds(15))) << unfinished();
   restart(1, kNewer);
