@@ -42,8 +42,7 @@ BlockedPop::BlockedPop(const Parts& parts, const redis::Command& command,
       command_(command),
       awaited_type_(type_awaited_by(command)),
       on_blocked_(std::move(on_blocked)),
-      done_(std::move(done)),
-      owner_(parts.connection.shared_from_this()) {}
+      done_(std::move(done)) {}
 
 void BlockedPop::start(Arguments arguments, const redis::KeyUses& uses, uint16_t slot) {
   redis::append_command(arguments, words_);
@@ -75,9 +74,14 @@ bool BlockedPop::is_behind_waiting_command() const {
 void BlockedPop::pop_after_earlier_commands(Revision revision) {
   // Send the command when the local replica reaches `revision`, or after kCatchUpTimeout at the
   // latest. Both events call this lambda, and the second call does nothing.
-  const auto pop = [pending = std::make_shared<std::shared_ptr<BlockedPop>>(shared_from_this())] {
-    if (const std::shared_ptr<BlockedPop> self = std::exchange(*pending, nullptr)) {
-      self->send(Attempt::kWrite);
+  struct Pending {
+    std::shared_ptr<Connection> owner;
+    std::shared_ptr<BlockedPop> self;
+  };
+  const auto pop = [pending = std::make_shared<Pending>(
+                        Pending{parts_.connection.shared_from_this(), shared_from_this()})] {
+    if (const Pending taken = std::exchange(*pending, {}); taken.self != nullptr) {
+      taken.self->send(Attempt::kWrite);
     }
   };
   parts_.queues.catch_up(group(), revision, pop);
@@ -93,7 +97,8 @@ void BlockedPop::retry(bool expects_element) {
     // connection calls end(), which wakes that command only after a key change, so fake one here.
     // Close from a timer, so that a long queue of disconnected clients causes no deep recursion.
     note_change(Revision(UINT64_MAX));
-    parts_.backend.run_after({}, [connection = owner_] { connection->close(); });
+    parts_.backend.run_after({},
+                             [owner = parts_.connection.shared_from_this()] { owner->close(); });
     return;
   }
   state_ = State::kRetrying;
@@ -158,7 +163,8 @@ void BlockedPop::on_answer(const Status& status, const kv::Ran& ran) {
     parts_.unacked.put_back(group(), pop_id_);
     return end(Status(Code::kUnavailable, "the client has disconnected"), {});
   }
-  const std::shared_ptr<Connection> owner = owner_;  // end() releases owner_
+  // end() may close the connection, which drops the server's reference to it.
+  const std::shared_ptr<Connection> owner = parts_.connection.shared_from_this();
   end(status, ran.replies);
   if (ran.has_unacked_pop) {
     parts_.unacked.add(parts_.connection, parts_.history, group(), pop_id_);
@@ -217,9 +223,9 @@ void BlockedPop::end_if_waiting() {
 }
 
 void BlockedPop::end(const Status& status, std::string_view reply) {
-  // Keep this object alive: the callback done_ may drop the last other reference to it.
+  // The callback done_ may drop the last other references to this object and to the connection.
   const std::shared_ptr<BlockedPop> self = shared_from_this();
-  const std::shared_ptr<Connection> owner = std::move(owner_);
+  const std::shared_ptr<Connection> owner = parts_.connection.shared_from_this();
   state_ = State::kDone;
   if (timer_ != env::TimerId::kNone) {
     parts_.backend.timer.cancel(timer_);

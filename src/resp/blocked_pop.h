@@ -144,8 +144,9 @@ class WaitQueues final : private Feed::Listener {
 class BlockedPop : public std::enable_shared_from_this<BlockedPop> {
  public:
   enum class State : uint8_t { kFirstAttempt, kWaiting, kRetrying, kDone };
-  // The objects that the command uses. `connection` must own `scope`, `pipeline` and `history`,
-  // because the command keeps them alive by holding the connection.
+  // The objects that the command uses. `connection` must own `scope`, `pipeline`, `history` and the
+  // command itself. The command does not own the connection, which would be a reference cycle. Only
+  // the callbacks that wait in the node, the Feed or a timer keep a closed connection alive.
   struct Parts {
     Backend& backend;
     WaitQueues& queues;
@@ -206,7 +207,6 @@ class BlockedPop : public std::enable_shared_from_this<BlockedPop> {
   const redis::Type awaited_type_;
   UniqueFunction<void()> on_blocked_;
   Done done_;
-  std::shared_ptr<Connection> owner_;  // keeps the connection alive until the command ends
 
   State state_ = State::kFirstAttempt;
   Stop stop_ = Stop::kNone;
