@@ -105,6 +105,8 @@ class Simulation {
     report.counts = {world_.counts().begin(), world_.counts().end()};
   }
 
+  [[nodiscard]] std::shared_ptr<const void> leak_token() const { return cluster_.leak_token(); }
+
  private:
   struct Load {
     Workload& workload;
@@ -237,9 +239,17 @@ Report run(const Plan& plan, uint64_t seed, const RunOptions& options) {
   Report report;
   report.plan = plan.name;
   report.seed = seed;
-  Simulation simulation(plan, seed, options);
-  report.failure = simulation.run();
-  simulation.fill(report);
+  std::weak_ptr<const void> leak_token;
+  {
+    Simulation simulation(plan, seed, options);
+    leak_token = simulation.leak_token();
+    report.failure = simulation.run();
+    simulation.fill(report);
+  }
+  if (report.failure.empty() && !leak_token.expired()) {
+    report.failure = "the nodes never freed " + std::to_string(leak_token.use_count()) +
+                     " of their client connections";
+  }
   return report;
 }
 

@@ -238,6 +238,8 @@ class RedisConnection::ServerEnd final : public listener::Stream {
 
   const std::shared_ptr<RedisConnection> link_;
   const size_t buffer_bytes_;
+  // The server's connection owns this object, so a reference cycle in the server fails the run.
+  const std::shared_ptr<const void> leak_token_ = link_->cluster_.leak_token();
   std::string arrived_;
   bool has_peer_left_ = false;
   boost::asio::mutable_buffer into_;

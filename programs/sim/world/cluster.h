@@ -165,6 +165,9 @@ class Cluster {
   [[nodiscard]] const Plan& plan() const { return plan_; }
   [[nodiscard]] bool has_services() const { return !services_.empty(); }
   [[nodiscard]] World& world() { return world_; }
+  // Returns a token for the leak check. An object of a simulated process may hold a copy, and the
+  // simulation fails if any copy still exists after the cluster and the world were destroyed.
+  [[nodiscard]] std::shared_ptr<const void> leak_token() const { return leak_token_; }
   // Returns the error that ended the simulation early, such as disk damage that no injected fault
   // explains, or a process in an impossible state. Empty if there was no such error.
   [[nodiscard]] const std::string& complaint() const { return complaint_; }
@@ -245,6 +248,7 @@ class Cluster {
   std::vector<NodeId> lives_;                       // the node of each process, indexed by LifeId
   std::vector<NodeId> ids_;
   std::string complaint_;
+  const std::shared_ptr<const void> leak_token_ = std::make_shared<bool>();
 };
 
 }  // namespace quorate::sim
