@@ -13,16 +13,6 @@
 namespace quorate::node {
 namespace {
 
-// True if this replica of the meta group has applied the entry that founded the cluster.
-bool has_cluster_map(const Group* replica) {
-  if (replica == nullptr || replica->state().is_rebuilding()) {
-    return false;
-  }
-  const auto* state =
-      state::typed<meta::State>(replica->machine().service(state::ServiceId::kMeta));
-  return state != nullptr && state->map().settings.cluster_id != 0;
-}
-
 // Returns a number that identifies this start of the process. It differs between any two starts of
 // a node, unless the wall clock and the monotonic clock both repeat their values.
 uint64_t incarnation_at(const env::Clock& clock) {
@@ -106,7 +96,7 @@ void Node::shut_down() {
 void Node::propose(const state::Command& command, state::Done done) {
   if (command.level > context_.active_level && !MUTANT(newer_commands_need_one_node)) {
     // A node with a new data directory is at level 0 until it learns the level from the meta group.
-    const bool is_level_known = context_.active_level > 0 || has_cluster_map(group(GroupId()));
+    const bool is_level_known = context_.active_level > 0 || meta_state() != nullptr;
     const Status refusal =
         is_level_known
             ? Status(Code::kPreconditionFailed, state::not_finalized("the request", command.level))
@@ -114,6 +104,16 @@ void Node::propose(const state::Command& command, state::Done done) {
     return done(refusal, {}, {command.group, {}, {}, id()});
   }
   requests_.propose(command, std::move(done));
+}
+
+const meta::State* Node::meta_state() const {
+  const Group* const replica = group(meta::kMetaGroup);
+  if (replica == nullptr || replica->state().is_rebuilding()) {
+    return nullptr;
+  }
+  const auto* state =
+      state::typed<meta::State>(replica->machine().service(state::ServiceId::kMeta));
+  return state == nullptr || state->map().settings.cluster_id == 0 ? nullptr : state;
 }
 
 uint8_t Node::meta_level() const {

@@ -39,6 +39,10 @@
 #include "node/turns.h"
 #include "state/proposer.h"
 
+namespace quorate::meta {
+class State;
+}  // namespace quorate::meta
+
 namespace quorate::node {
 
 class Node final : public state::Proposer,
@@ -142,6 +146,9 @@ class Node final : public state::Proposer,
   // Gives access to a local state machine without any consistency guarantee, for the node's own
   // statistics. It must not serve reads of clients.
   [[nodiscard]] state::LocalRead peek(GroupId id, state::ServiceId service);
+  // Returns the state of this node's replica of the meta group. It is null until that replica has
+  // applied the entry that founded the cluster.
+  [[nodiscard]] const meta::State* meta_state() const;
 
  private:
   Node(const World& world, Options settings);

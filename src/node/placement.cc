@@ -132,14 +132,7 @@ void Placement::hurry() {
   }
 }
 
-const meta::State* Placement::state() const {
-  const Group* const group = node_.group(meta::kMetaGroup);
-  if (group == nullptr || group->state().is_rebuilding()) {
-    return nullptr;
-  }
-  const auto* state = state::typed<meta::State>(group->machine().service(state::ServiceId::kMeta));
-  return state == nullptr || state->map().settings.cluster_id == 0 ? nullptr : state;
-}
+const meta::State* Placement::state() const { return node_.meta_state(); }
 
 const meta::Map* Placement::map() const {
   const meta::State* const known = state();
