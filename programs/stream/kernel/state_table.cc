@@ -253,9 +253,9 @@ duckdb::unique_ptr<ColumnDataCollection> StateTable::export_states(HashTable& ta
   return std::move(parts.front());
 }
 
-// Appends `rows` (keys with their aggregate states) to the hash partitions in exported_. REQUIRES:
-// the keys in `rows` are unique. Sorter may reorder duplicates, and some aggregates depend on the
-// order.
+// Appends `rows` (keys with their aggregate states) to the hash partitions in exported_.
+// REQUIRES: the keys in `rows` are unique. Partitioning could swap two rows with the same key, and
+// some aggregates must merge the states of a key in their original order.
 void StateTable::add_parts(const ColumnDataCollection& rows) {
   exported_ = Sorter(context_, rows.Types(), group_keys_, std::move(exported_)).sort(rows);
 }
