@@ -182,7 +182,15 @@ class Reader {
   [[nodiscard]] size_t left() const { return in_.size(); }
 
  private:
+  // REQUIRES: the input is empty, or its first byte has the continuation bit.
   [[gnu::noinline]] uint64_t long_varint() {
+    // Most sizes and counts that do not fit into one byte fit into two.
+    if (in_.size() >= 2 && static_cast<uint8_t>(in_[1]) < 0x80) {
+      const uint64_t low = static_cast<uint8_t>(in_[0]) & 0x7f;
+      const uint64_t high = static_cast<uint8_t>(in_[1]);
+      in_.remove_prefix(2);
+      return high << 7 | low;
+    }
     const size_t max = std::min<size_t>(in_.size(), 10);
     uint64_t value = 0;
     for (size_t at = 0; at < max; ++at) {

@@ -52,7 +52,7 @@ uint64_t load(const char* at) {
 
 // Loads up to eight bytes as a little-endian number. It uses overlapping fixed-size loads, because
 // a variable-size memcpy would cost more than the rest of a short hash.
-uint64_t word_at(const char* at, size_t size) {
+inline uint64_t word_at(const char* at, size_t size) {
   if (size >= 4) {
     return load<uint32_t>(at) | load<uint32_t>(at + size - 4) << 8 * (size - 4);
   }

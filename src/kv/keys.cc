@@ -75,7 +75,9 @@ bool Keys::begin(const ApplyContext& context) {
 
 // ---- reading ------------------------------------------------------------------------------------
 
-KeyRecord Keys::read(KeyspaceId keyspace, std::string_view key, Stamp now) const {
+// This function and locate() are flattened so that parsing the record, which nearly every command
+// does, needs no function calls.
+[[gnu::flatten]] KeyRecord Keys::read(KeyspaceId keyspace, std::string_view key, Stamp now) const {
   if (key.size() > limits::kKeyBytesMax) {
     return {};  // no such key can exist, and TableKey would assert on the length
   }
@@ -98,7 +100,7 @@ void Keys::find(KeyHandle& handle, Stamp at) {
 }
 
 // Returns true if the table has a record for the key, even an expired one.
-bool Keys::locate(KeyHandle& handle) {
+[[gnu::flatten]] bool Keys::locate(KeyHandle& handle) {
   handle.place = table_.locate(handle.key.view());
   if (!handle.place.found()) {
     return false;

@@ -43,12 +43,14 @@ class Directory {
  private:
   static constexpr size_t kSlotCount = 1024;
   static constexpr size_t kNameBytesMax = 32;
+  // Setting this bit makes the hash ignore the case of ASCII letters, without a branch.
+  static constexpr uint8_t kLowerCaseBit = 'a' - 'A';
 
   // Returns the slot that holds the name, or the empty slot where it belongs.
   [[nodiscard]] size_t slot_of(std::string_view name) const {
     size_t slot = 0;
     for (const char letter : name) {
-      slot = slot * 31 + static_cast<uint8_t>(lower_case_of(letter));
+      slot = slot * 31 + (static_cast<uint8_t>(letter) | kLowerCaseBit);
     }
     for (slot %= kSlotCount; slots_[slot] != nullptr && !is_word(name, slots_[slot]->name);) {
       slot = (slot + 1) % kSlotCount;
@@ -60,7 +62,7 @@ class Directory {
   std::vector<const Command*> all_;
 };
 
-const Directory& directory() {
+inline const Directory& directory() {
   static const Directory kDirectory;
   return kDirectory;
 }
@@ -114,29 +116,29 @@ std::string level_error(const Command& command, Arguments arguments, uint8_t act
 
 // Returns the name of the first command or subcommand that does not exist at format level `level`.
 // Options are not checked. This must be fast: every replica calls it for each command it applies.
-std::optional<std::string> first_unknown(std::string_view commands, uint8_t level) {
+[[gnu::flatten]] std::optional<std::string> first_unknown(std::string_view commands,
+                                                          uint8_t level) {
+  CommandFinder finder;
   for (Reader reader(commands); reader.left() > 0;) {
     const uint64_t count = reader.count(1);
-    std::array<std::string_view, 2> names;
-    for (uint64_t at = 0; at < count; ++at) {
-      const std::string_view word = reader.bytes();
-      if (at < names.size()) {
-        names[at] = word;
-      }
+    const std::string_view name = reader.bytes();
+    const std::string_view subcommand = count > 1 ? reader.bytes() : std::string_view();
+    for (uint64_t at = 2; at < count; ++at) {
+      (void)reader.bytes();
     }
     if (count == 0 || !reader.ok()) {
       break;  // read_command() stops at the same place
     }
-    const Command* command = find_command(names[0]);
+    const Command* const command = finder.find(name);
     if (command == nullptr || command->level.number() > level) {
-      return quoted_part(names[0], kQuotedBytesMax);
+      return quoted_part(name, kQuotedBytesMax);
     }
     if (!command->subcommands.empty() && count > 1) {
       const auto is_named = [&](const Command& each) {
-        return is_word(names[1], each.name) && each.level.number() <= level;
+        return is_word(subcommand, each.name) && each.level.number() <= level;
       };
       if (std::ranges::none_of(command->subcommands, is_named)) {
-        return quoted_part(std::string(command->name).append(" ").append(names[1]),
+        return quoted_part(std::string(command->name).append(" ").append(subcommand),
                            kQuotedBytesMax);
       }
     }
@@ -163,9 +165,11 @@ std::string unknown_subcommand(Arguments arguments) {
 }
 
 bool has_option(Arguments arguments, size_t first, std::string_view lower_word) {
-  return std::ranges::any_of(arguments.subspan(first), [lower_word](std::string_view word) {
-    return is_word(word, lower_word);
-  });
+  // Most calls have no options at all.
+  return arguments.size() > first &&
+         std::ranges::any_of(arguments.subspan(first), [lower_word](std::string_view word) {
+           return is_word(word, lower_word);
+         });
 }
 
 namespace {
@@ -206,7 +210,8 @@ Copied Command::copied() const {
   if (keys.copied != nullptr) {
     return keys.copied;
   }
-  const bool copies = may_change() && std::ranges::count(kWithoutStrings, group) == 0;
+  const bool copies =
+      may_change() && std::ranges::find(kWithoutStrings, group) == std::end(kWithoutStrings);
   return copies ? all_copied : nothing_copied;
 }
 
@@ -242,7 +247,9 @@ void append_command(Arguments arguments, std::string& out) {
   }
 }
 
-bool read_command(Reader& reader, std::vector<std::string_view>& words) {
+// This is flattened because it runs several times for each command. In a unity build, GCC reaches
+// its limit on inlining before it gets here, and then calls even string_view::substr().
+[[gnu::flatten]] bool read_command(Reader& reader, std::vector<std::string_view>& words) {
   if (reader.left() == 0) {
     return false;
   }

@@ -233,6 +233,22 @@ struct Command {
 [[nodiscard]] std::span<const Command* const> commands();
 // Finds a command by name, ignoring case. Returns null if there is none.
 [[nodiscard]] const Command* find_command(std::string_view name);
+// Finds the commands of one batch by name, like find_command(). A pipeline often repeats a command,
+// so the last result is reused. The names must outlive this object.
+class CommandFinder {
+ public:
+  [[nodiscard]] const Command* find(std::string_view name) {
+    if (name != name_) {
+      name_ = name;
+      command_ = find_command(name);
+    }
+    return command_;
+  }
+
+ private:
+  std::string_view name_;
+  const Command* command_ = nullptr;
+};
 // Finds the command or subcommand and checks its arity. On failure, returns null and sets `error`
 // to Redis's error text.
 [[nodiscard]] const Command* find_command(Arguments arguments, std::string& error);

@@ -36,9 +36,10 @@ uint64_t copied_in(const kv::Run& run, const kv::State& state, Stamp now) {
   uint64_t bytes = 0;
   std::vector<std::string_view> words;
   redis::KeyUses uses;
+  redis::CommandFinder finder;
   for (const std::string_view commands : {run.commands, run.otherwise}) {
     for (Reader reader(commands); redis::read_command(reader, words);) {
-      const redis::Command* const command = redis::find_command(words.front());
+      const redis::Command* const command = finder.find(words.front());
       if (command == nullptr || !redis::has_arity(command->arity, words)) {
         continue;
       }
