@@ -95,7 +95,9 @@ std::string summary(const json::object& status) {
           (ready == "yes" ? "ready" : "NOT READY: " + text_at(status, "ready_why")) +
           "; replicas of the groups that it leads are at most " + std::to_string(lag) +
           " entries behind\n";
-  if (led < groups.size() && ready != "yes" && !awaits_founders(status)) {
+  // A halted group has no leader although its nodes are up. Its own message names the remedy.
+  const bool is_halted = text_at(status, "ready_why").find(" is halted ") != std::string::npos;
+  if (led < groups.size() && ready != "yes" && !awaits_founders(status) && !is_halted) {
     text +=
         "A group without a leader cannot be read or written until a majority of its nodes is up.\n"
         "Start the missing nodes, and do not delete any data directory. If a majority is lost,\n"
