@@ -80,6 +80,17 @@ struct Retries {
   std::map<std::string_view, Kind> kinds;
 };
 
+// The most recent write that waited for seconds and then timed out, although its group had a
+// leader. This happens if slow commands are queued in front of it. The server then reports itself
+// unready.
+struct WriteTimeout {
+  // A shorter wait does not count, because clients can choose very short timeouts.
+  static constexpr Duration kWaitMin = Duration::seconds(5);
+
+  GroupId group;
+  Instant at;
+};
+
 // The environment of a node. All of it must outlive the node.
 struct World {
   env::Clock& clock;
@@ -104,6 +115,7 @@ struct Context {
   uint8_t active_level = 0;  // see Proposer::active_level()
   Counters counters;
   Retries retries;
+  std::optional<WriteTimeout> write_timeout;
   // Scratch memory that all groups use in turn, so that thousands of groups do not each need their
   // own.
   raft::Ready ready;

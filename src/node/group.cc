@@ -319,6 +319,7 @@ bool Group::wants_settle(Instant now) const {
 bool Group::apply_committed(Instant now) {
   settle_waits_ = 0;
   const bool has_entries = apply(now);
+  writes_.end_slice(has_entries, now);
   const bool has_reads = queries_.serve_granted();
   // Process the waiting client heartbeats first, so that the next expiry command does not expire
   // the leases that they renew.

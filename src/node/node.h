@@ -139,6 +139,7 @@ class Node final : public state::Proposer,
   [[nodiscard]] Duration flush_age() const { return flushes_.age(context_.clock.now()); }
   [[nodiscard]] const Counters& counters() const { return context_.counters; }
   [[nodiscard]] const Retries& retries() const { return context_.retries; }
+  [[nodiscard]] std::optional<WriteTimeout> write_timeout() const { return context_.write_timeout; }
   // Null if this node holds no replica of the group.
   [[nodiscard]] Group* group(GroupId id) { return replicas_.find(id); }
   [[nodiscard]] const Group* group(GroupId id) const { return replicas_.find(id); }

@@ -39,7 +39,7 @@ void Proposals::add(const state::Command& command, state::Done&& done, Instant d
     open_ = std::move(spare_.back());
     spare_.pop_back();
   }
-  open_.emplace_back(std::move(done), deadline, is_speculative, is_own);
+  open_.emplace_back(std::move(done), deadline, command.timeout, is_speculative, is_own);
   open_is_speculative_ = open_is_speculative_ || is_speculative;
   ++pending_;
 }
@@ -262,18 +262,19 @@ void Proposals::jumped_over(Index index) {
   }
 }
 
-void Proposals::sweep(Instant now, bool is_speculating) {
+Duration Proposals::sweep(Instant now, bool is_speculating) {
+  Duration longest;
   for (size_t i = 0; i < flights_.size(); ++i) {
     if (flights_[i].earliest <= now) {
-      sweep(flights_[i], now, kProposedLate);
+      longest = std::max(longest, sweep(flights_[i], now, kProposedLate));
     }
   }
-  sweep_batches(now, is_speculating);
+  return std::max(longest, sweep_batches(now, is_speculating));
 }
 
 // Fails the timed-out commands that were never proposed, and keeps the other commands of their
 // batches. A batch may wait for seconds behind a script, so its commands can time out one by one.
-void Proposals::sweep_batches(Instant now, bool is_speculating) {
+Duration Proposals::sweep_batches(Instant now, bool is_speculating) {
   const auto is_late = [now](const Pending& pending) { return pending.deadline <= now; };
   if (std::any_of(open_.begin(), open_.end(), is_late)) {
     full_.push_back(close_batch());
@@ -287,10 +288,16 @@ void Proposals::sweep_batches(Instant now, bool is_speculating) {
     }
   }
   std::erase_if(full_, [](const Batch& batch) { return batch.commands.empty(); });
+  Duration longest;
+  for (const Pending& pending : late) {
+    longest = std::max(longest, pending.timeout);
+  }
   fail(late, kLateUnstarted);
+  return longest;
 }
 
-void Proposals::sweep(Flight& flight, Instant now, const Status& status) {
+Duration Proposals::sweep(Flight& flight, Instant now, const Status& status) {
+  Duration longest;
   std::vector<state::Done> late;
   flight.earliest = Instant::never();
   for (Pending& pending : flight.commands) {
@@ -298,6 +305,7 @@ void Proposals::sweep(Flight& flight, Instant now, const Status& status) {
       continue;
     }
     if (pending.deadline <= now) {
+      longest = std::max(longest, pending.timeout);
       late.push_back(std::move(pending.done));
       pending.done.reset();
     } else {
@@ -308,6 +316,7 @@ void Proposals::sweep(Flight& flight, Instant now, const Status& status) {
   for (state::Done& done : late) {
     done(status, {}, state::Origin{group_, {}, {}, node_});
   }
+  return longest;
 }
 
 void Proposals::fail(std::vector<Pending>& commands, const Status& status) {

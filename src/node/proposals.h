@@ -108,21 +108,24 @@ class Proposals {
   void jumped_over(Index index);
   // Fails the commands whose deadline has passed. Must be called regularly. If `is_speculating`,
   // the oldest batch is left alone, because the leader is executing it before logging it (see
-  // next_is_speculative()).
-  void sweep(Instant now, bool is_speculating = false);
+  // next_is_speculative()). Returns the longest timeout of these commands, or zero if none failed.
+  Duration sweep(Instant now, bool is_speculating = false);
   // Fails all commands, because the replica is being destroyed.
   void abandon();
 
  private:
   struct Pending {
-    Pending(state::Done&& done_in, Instant deadline_in, bool is_speculative_in, bool is_own_in)
+    Pending(state::Done&& done_in, Instant deadline_in, Duration timeout_in, bool is_speculative_in,
+            bool is_own_in)
         : done(std::move(done_in)),
           deadline(deadline_in),
+          timeout(timeout_in),
           is_speculative(is_speculative_in),
           is_own(is_own_in) {}
 
     state::Done done;
     Instant deadline;
+    Duration timeout;  // the time from add() to the deadline
     bool is_speculative;
     bool is_own;  // submitted with kOwnSession, so it may be retried out of order
   };
@@ -150,8 +153,8 @@ class Proposals {
   void give_back(Batch batch, TakeBack& take_back);
   void give_back(Flight& flight, TakeBack& take_back);
   void give_back(state::BatchCommand command, Pending& pending, TakeBack& take_back);
-  void sweep_batches(Instant now, bool is_speculating);
-  void sweep(Flight& flight, Instant now, const Status& status);
+  [[nodiscard]] Duration sweep_batches(Instant now, bool is_speculating);
+  [[nodiscard]] Duration sweep(Flight& flight, Instant now, const Status& status);
 
   const GroupId group_;
   const NodeId node_;

@@ -76,6 +76,17 @@ Group* Requests::taker_of(const state::Command& command) const {
 
 void Requests::forward(std::unique_ptr<Forwarded> command) {
   context_.counters.forwarded += command->asked_by.none() ? 1 : 0;
+  // A failure after a change of leader is not recorded, because the new leader may well serve.
+  command->done = [this, group = command->group, leader = leader_of(command->group),
+                   begun = context_.now,
+                   done = std::move(command->done)](const Status& status, std::string_view answer,
+                                                    const state::Origin& origin) mutable {
+    if (!status.ok() && now() - begun >= WriteTimeout::kWaitMin && !leader.none() &&
+        leader == leader_of(group)) {
+      context_.write_timeout = {group, now()};
+    }
+    done(status, answer, origin);
+  };
   if (command->session == state::kOwnSession) {
     repeater_.start(std::move(command));
   } else {

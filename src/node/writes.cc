@@ -19,6 +19,9 @@ constexpr Duration kThrottleBurst = Duration::millis(100);
 // The maximum delay that the group's write rate limit imposes after one batch, however large the
 // batch is. A longer delay could make the clients of the next batch time out.
 constexpr int64_t kThrottleMicrosMax = 1'000'000;
+// The leader stops proposing once applying has been behind for this long, which is about three time
+// slices. An ordinary large batch takes less, so replicating and applying still overlap.
+constexpr Duration kBehindMax = Duration::millis(10);
 
 }  // namespace
 
@@ -57,6 +60,9 @@ void Writes::propose_batches(const Expiry& expiry, Instant now) {
   }
   if (log_.raft().transferring()) {
     return;  // the group is marked dirty when the transfer succeeds or fails
+  }
+  if (behind_since_ <= now - kBehindMax && state_.applied() < log_.commit()) {
+    return;  // end_slice() marks the group dirty when it has caught up
   }
   // A small batch waits until the current WAL flush or replication round ends, to collect more
   // commands.
@@ -176,7 +182,11 @@ void Writes::propose_due(Expiry& expiry, Instant now) {
 // not, because the callback of a failed command may add a new one.
 void Writes::sweep(Instant now) {
   const uint64_t taken = proposals_.batches_taken();
-  proposals_.sweep(now, speculation_ != nullptr && !speculation_->is_over());
+  const Duration waited =
+      proposals_.sweep(now, speculation_ != nullptr && !speculation_->is_over());
+  if (waited >= WriteTimeout::kWaitMin && log_.leads()) {
+    context_.write_timeout = {log_.id(), now};
+  }
   if (proposals_.batches_taken() != taken) {
     drop_speculation();
   }
@@ -207,6 +217,15 @@ void Writes::end_entry() {
   proposals_.finish();
   if (!log_.leads() && !proposals_.outcome_open()) {
     requests_.outcome_known(log_.id());
+  }
+}
+
+void Writes::end_slice(bool has_more, Instant now) {
+  if (has_more) {
+    behind_since_ = std::min(behind_since_, now);
+  } else if (std::exchange(behind_since_, Instant::never()) != Instant::never() &&
+             proposals_.has_batch()) {
+    turn_.mark_dirty();
   }
 }
 

@@ -8,6 +8,10 @@
 //
 // A speculative batch, such as one with a script, runs on the leader before it is proposed. The
 // cache gate delays a write until no node can serve the old value from its cache.
+//
+// The leader proposes nothing while it is behind with applying (backpressure). A logged command
+// cannot be cancelled, not even by a restart, so the backlog of slow commands must stay out of the
+// log. The waiting commands then share an entry, which has a single work limit, or they time out.
 #pragma once
 
 #include <memory>
@@ -69,6 +73,9 @@ class Writes final : private state::AnswerSink {
   // results to the waiting callers; in that case, call end_entry() once the entry is fully applied.
   [[nodiscard]] state::AnswerSink* begin_entry(const raft::Entry& entry);
   void end_entry();
+  // Must be called after each time slice of applying. `has_more` tells whether the slice has ended
+  // before all committed entries were applied.
+  void end_slice(bool has_more, Instant now);
   // The groups of a node propose together, in rounds, to share syncs and frames (Rounds in
   // turns.h). Returns true once this group has applied the entry that it proposed in its round. The
   // caller must call leave_round() then, and whenever the replica's role changes.
@@ -119,6 +126,8 @@ class Writes final : private state::AnswerSink {
   // The state of the write rate limiter. Each proposed batch advances this time by its size divided
   // by the rate, and batches wait while it is too far in the future.
   Instant paid_at_;
+  // Since when every time slice has left committed entries unapplied; never() if the last did not.
+  Instant behind_since_ = Instant::never();
   uint64_t round_ = 0;  // the replication round that this group has joined (see Rounds), or zero
   Index round_end_;     // the group leaves the round when this index is applied
 };

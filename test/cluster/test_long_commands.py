@@ -36,7 +36,7 @@ def client_of(node):
     return redis.Redis(port=node.resp, socket_timeout=120)
 
 
-def long_command(node, seconds=SECONDS):
+def long_command(node, seconds=SECONDS, target="union"):
     """Stores a sorted set, and returns a write that takes about this much processor time."""
     client = client_of(node)
     client.zadd("z", {f"member-{number}": number for number in range(MEMBERS)})
@@ -48,7 +48,7 @@ def long_command(node, seconds=SECONDS):
         client.pipeline().zunionstore("probe", ["z"] * copies).execute()
         took = processor_seconds(node) - begun
     copies = min(int(copies * seconds / took), COPIES_MAX)
-    words = ["ZUNIONSTORE", "union", copies] + ["z"] * copies
+    words = ["ZUNIONSTORE", target, copies] + ["z"] * copies
     return b"".join(redis.Connection().pack_command(*words))
 
 
@@ -139,6 +139,43 @@ def test_killing_a_client_drops_the_rest_of_its_pipeline(three):
     assert " long_command " not in node.log_text()[length:]
 
 
+def test_long_commands_of_many_clients_do_not_pile_up_in_the_log(directory, keep):
+    count = 30
+    with Cluster(directory, count=1, settings=ONE_PARTITION) as cluster:
+        node = cluster.start().nodes[1]
+        client = client_of(node)
+        command = long_command(node, target="union-??")
+        with contextlib.ExitStack() as stack:
+            for number in range(count):
+                stack.enter_context(sent(node, command.replace(b"??", b"%02d" % number)))
+                time.sleep(0.01)  # commands that arrive together would share an entry anyway
+            client.client_kill_filter(_type="normal", skipme=True)
+        node.kill()
+        node.start()
+        cluster.wait_healthy(300)
+        assert 1 <= len(client_of(node).keys("union-*")) <= count / 3
+        keep(cluster)
+
+
+def test_nodes_are_not_ready_while_writes_time_out_behind_queued_scripts(three):
+    leader, follower = three.leader(), three.followers()[0]
+    client = client_of(follower)
+
+    def unready():
+        reasons = [node.status()["ready_why"] for node in (leader, follower)]
+        return "" if all("group 1 has timed out" in why for why in reasons) else str(reasons)
+
+    with contextlib.ExitStack() as stack:
+        for _ in range(5):  # each script runs for 5 s, and a write times out after 10 s
+            stack.enter_context(sent(follower, b'EVAL "while true do end" 0\r\n'))
+        three.wait(unready, 60)
+        client.client_kill_filter(_type="normal", skipme=True)
+    with contextlib.suppress(redis.ResponseError):  # no script may be running any more
+        client.script_kill()
+    three.wait_healthy(60)
+    assert client.set("after", 1)
+
+
 @pytest.mark.unsanitized
 def test_a_command_that_crashes_at_once_halts_its_group_after_two_crashes(directory, keep):
     def crash():
@@ -223,7 +260,8 @@ def test_a_halted_group_says_so_and_runs_again_without_the_command(three):
             with pytest.raises(redis.ResponseError, match="INTERNAL group 1 is halted"):
                 client_of(node).execute_command(*command)
         assert "quorate_node_groups_halted 1\n" in metrics_of(node)
-    assert "group 1 is halted on this node" in cluster_status(nodes[0])
+    status = cluster_status(nodes[0])
+    assert "group 1 is halted on this node" in status and "Start the missing nodes" not in status
     locks = [nodes[0].client(30).post(f"/v1/locks/lock/acquire?domain={n}", {"owner": "a"})
              for n in range(12)]
     assert {answer.status for answer in locks} == {200, 500}, "the other groups must serve"
