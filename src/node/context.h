@@ -81,8 +81,10 @@ struct Retries {
 };
 
 // The most recent write that waited for seconds and then timed out, although its group had a
-// leader. This happens if slow commands are queued in front of it. The server then reports itself
-// unready.
+// leader. The server then reports itself unready.
+//
+// Speculative commands, such as scripts, do not count. They may wait for each other while all other
+// requests succeed, and a user who may only read must not be able to make every node unready.
 struct WriteTimeout {
   // A shorter wait does not count, because clients can choose very short timeouts.
   static constexpr Duration kWaitMin = Duration::seconds(5);

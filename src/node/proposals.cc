@@ -3,6 +3,7 @@
 
 #include <algorithm>
 #include <iterator>
+#include <span>
 #include <utility>
 
 #include "state/slots.h"
@@ -23,25 +24,62 @@ const Status kGone(Code::kUnknownOutcome, "the replica was shut down before the 
 // capacity keep a single burst of commands from occupying memory for ever.
 constexpr size_t kSpareVectors = 8;
 constexpr size_t kSpareCapacityMax = 65'536;
+// repack() copies the commands and blocks the event loop meanwhile, so it leaves the batches after
+// this many bytes as they are.
+constexpr size_t kRepackBytesMax = 32 * 1024 * 1024;
 
 }  // namespace
 
 void Proposals::add(const state::Command& command, state::Done&& done, Instant deadline,
                     bool is_speculative) {
+  const bool is_own = command.session == state::kOwnSession;
+  append({command.service, is_own ? SessionId() : command.session, command.sequence, command.key,
+          command.body, command.level},
+         is_speculative);
+  open_.emplace_back(std::move(done), deadline, is_speculative ? Duration() : command.timeout,
+                     is_speculative, is_own);
+  ++pending_;
+}
+
+inline void Proposals::append(const state::BatchCommand& command, bool is_speculative) {
   const size_t bytes = state::BatchWriter::kHeaderBytesMax + command.body.size();
   if (!open_.empty() && batch_.bytes() + bytes > limits::kRequestBytesMax) {
     full_.push_back(close_batch());
   }
-  const bool is_own = command.session == state::kOwnSession;
-  batch_.add({command.service, is_own ? SessionId() : command.session, command.sequence,
-              command.key, command.body, command.level});
+  batch_.add(command);
   if (open_.capacity() == 0 && !spare_.empty()) {
     open_ = std::move(spare_.back());
     spare_.pop_back();
   }
-  open_.emplace_back(std::move(done), deadline, command.timeout, is_speculative, is_own);
   open_is_speculative_ = open_is_speculative_ || is_speculative;
-  ++pending_;
+}
+
+void Proposals::repack() {
+  if (!open_.empty()) {
+    full_.push_back(close_batch());
+  }
+  std::vector<Batch> batches = std::exchange(full_, {});
+  auto end = batches.begin();
+  for (size_t bytes = 0; end != batches.end() && bytes < kRepackBytesMax; ++end) {
+    bytes += end->payload.size();
+  }
+  for (const bool is_speculative : {false, true}) {
+    for (Batch& batch : std::span(batches.begin(), end)) {
+      state::BatchReader reader(batch.payload.view());
+      state::BatchCommand command;
+      for (size_t ordinal = 0; reader.next(command); ++ordinal) {
+        if (Pending& pending = batch.commands[ordinal]; pending.is_speculative == is_speculative) {
+          append(command, is_speculative);
+          open_.push_back(std::move(pending));
+        }
+      }
+    }
+    if (!open_.empty()) {
+      full_.push_back(close_batch());
+    }
+  }
+  std::move(end, batches.end(), std::back_inserter(full_));
+  ++batches_taken_;
 }
 
 Proposals::Batch Proposals::close_batch() {
@@ -290,7 +328,7 @@ Duration Proposals::sweep_batches(Instant now, bool is_speculating) {
   std::erase_if(full_, [](const Batch& batch) { return batch.commands.empty(); });
   Duration longest;
   for (const Pending& pending : late) {
-    longest = std::max(longest, pending.timeout);
+    longest = std::max(longest, pending.wait);
   }
   fail(late, kLateUnstarted);
   return longest;
@@ -305,7 +343,7 @@ Duration Proposals::sweep(Flight& flight, Instant now, const Status& status) {
       continue;
     }
     if (pending.deadline <= now) {
-      longest = std::max(longest, pending.timeout);
+      longest = std::max(longest, pending.wait);
       late.push_back(std::move(pending.done));
       pending.done.reset();
     } else {

@@ -62,13 +62,16 @@ class Proposals {
   }
   // Splits the oldest batch after its first `count` commands. REQUIRES: next_batch() was called.
   void cut_next(size_t count);
+  // Repacks the waiting commands into as few batches as possible, with the speculative commands
+  // last. Their senders never rely on their order. REQUIRES: no batch is being executed.
+  void repack();
   // Removes the oldest batch and returns its payload. The caller must then call proposed() or
   // refused(). Before logging the payload, the caller may replace its scripts by the changes that
   // they made when the leader executed them speculatively. If another leader later overwrites the
   // log entry, the retry uses the original commands.
   [[nodiscard]] Buffer take_batch();
-  // Increases whenever the oldest batch is taken or loses a command to a timeout. Callers use it to
-  // detect that the next batch has changed.
+  // Increases whenever the oldest batch is taken, is repacked, or loses a command to a timeout.
+  // Callers use it to detect that the next batch has changed.
   [[nodiscard]] uint64_t batches_taken() const { return batches_taken_; }
   void proposed(Index index, Term term);
   void refused(const Status& status);
@@ -108,24 +111,26 @@ class Proposals {
   void jumped_over(Index index);
   // Fails the commands whose deadline has passed. Must be called regularly. If `is_speculating`,
   // the oldest batch is left alone, because the leader is executing it before logging it (see
-  // next_is_speculative()). Returns the longest timeout of these commands, or zero if none failed.
+  // next_is_speculative()). Returns the largest Pending::wait of the failed commands, or zero.
   Duration sweep(Instant now, bool is_speculating = false);
   // Fails all commands, because the replica is being destroyed.
   void abandon();
 
  private:
   struct Pending {
-    Pending(state::Done&& done_in, Instant deadline_in, Duration timeout_in, bool is_speculative_in,
+    Pending(state::Done&& done_in, Instant deadline_in, Duration wait_in, bool is_speculative_in,
             bool is_own_in)
         : done(std::move(done_in)),
           deadline(deadline_in),
-          timeout(timeout_in),
+          wait(wait_in),
           is_speculative(is_speculative_in),
           is_own(is_own_in) {}
 
     state::Done done;
     Instant deadline;
-    Duration timeout;  // the time from add() to the deadline
+    // The time from add() to the deadline. It is zero for a speculative command, whose timeout says
+    // nothing about the other commands (see WriteTimeout).
+    Duration wait;
     bool is_speculative;
     bool is_own;  // submitted with kOwnSession, so it may be retried out of order
   };
@@ -145,6 +150,9 @@ class Proposals {
     bool is_speculative = false;
   };
 
+  // Adds the command to the open batch, or to a new one if it does not fit. The caller must then
+  // append its Pending to open_.
+  void append(const state::BatchCommand& command, bool is_speculative);
   [[nodiscard]] Batch close_batch();
   void fail(std::vector<Pending>& commands, const Status& status);
   // Removes the commands for which `leaves(ordinal, pending)` is true, and returns them.

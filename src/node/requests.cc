@@ -76,22 +76,30 @@ Group* Requests::taker_of(const state::Command& command) const {
 
 void Requests::forward(std::unique_ptr<Forwarded> command) {
   context_.counters.forwarded += command->asked_by.none() ? 1 : 0;
-  // A failure after a change of leader is not recorded, because the new leader may well serve.
-  command->done = [this, group = command->group, leader = leader_of(command->group),
-                   begun = context_.now,
-                   done = std::move(command->done)](const Status& status, std::string_view answer,
-                                                    const state::Origin& origin) mutable {
-    if (!status.ok() && now() - begun >= WriteTimeout::kWaitMin && !leader.none() &&
-        leader == leader_of(group)) {
-      context_.write_timeout = {group, now()};
-    }
-    done(status, answer, origin);
-  };
+  watch_for_timeout(*command);
   if (command->session == state::kOwnSession) {
     repeater_.start(std::move(command));
   } else {
     forwarder_.start(std::move(command));
   }
+}
+
+// Makes a forwarded command record a WriteTimeout. A failure after a change of leader is not
+// recorded, because the new leader may well be serving.
+void Requests::watch_for_timeout(Forwarded& command) {
+  const Group* const here = replicas_.find(command.group);
+  if (here == nullptr || here->raft().leader().none() || !here->state().is_whole() ||
+      here->machine().effort_of(command.service, command.body) == state::Effort::kSpeculative) {
+    return;
+  }
+  command.done = [this, group = command.group, leader = here->raft().leader(), begun = now(),
+                  done = std::move(command.done)](const Status& status, std::string_view answer,
+                                                  const state::Origin& origin) mutable {
+    if (!status.ok() && now() - begun >= WriteTimeout::kWaitMin && leader == leader_of(group)) {
+      context_.write_timeout = {group, now()};
+    }
+    done(status, answer, origin);
+  };
 }
 
 Term Requests::term_led(GroupId id) const { return replicas_.term_led(id); }

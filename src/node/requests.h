@@ -192,6 +192,7 @@ class Requests final : private ForwardRoutes, private Pacer::Host {
   [[nodiscard]] Group* taker_of(const state::Command& command) const;
   void on_call(NodeId from, std::string_view bytes, rpc::Calls::Answer answer);
   void forward(std::unique_ptr<Forwarded> command);
+  void watch_for_timeout(Forwarded& command);
   void send_notification(NodeId peer, GroupId id);
   // Returns the consistency for a local read: normally `asked`, but eventual if the group has had
   // no leader for a while and Options::minority_reads allows stale reads.

@@ -235,6 +235,30 @@ TEST_F(Tallies, nobody_reads_during_a_long_command_and_its_leader_stays) {
   EXPECT_EQ(leader(), first);
 }
 
+TEST_F(Tallies, commands_that_wait_for_a_long_command_share_one_entry) {
+  const Index before = last_index();
+  (void)hold(leader(), "long");
+  for (int count = 0; count < 5; ++count) {
+    run_for(Duration::millis(100));
+    (void)propose(leader(), "add", {}, Duration::millis(1));  // its timeout closes the open batch
+    (void)propose(leader(), "long");
+  }
+  run_for(Duration::millis(100));
+  EXPECT_EQ(last_index(), before.next());
+  EXPECT_FALSE(node(leader()).write_timeout().has_value());
+  tally_control.is_held = false;
+  EXPECT_EQ(await(heard_.back()), "7");
+  EXPECT_EQ(last_index(), before.next().next());
+}
+
+TEST_F(Tallies, the_leader_and_the_sender_record_a_write_that_times_out) {
+  (void)hold(leader(), "long");
+  (void)await(propose(follower(), "add", {}, WriteTimeout::kWaitMin + Duration::millis(100)));
+  run_for(Duration::millis(100));
+  EXPECT_TRUE(node(leader()).write_timeout().has_value());
+  EXPECT_TRUE(node(follower()).write_timeout().has_value());
+}
+
 TEST_F(Tallies, a_replica_that_is_removed_ends_its_long_command) {
   Heard slow = hold(leader(), "long");
   node(leader()).replicas().destroy(kTallyGroup);
@@ -327,6 +351,20 @@ TEST_F(Tallies, slow_commands_hold_the_group_for_one_limit_at_a_time) {
   EXPECT_EQ(first + " " + read + " " + hasty + " " + second, "invalid_argument 1 timeout ");
   tally_control.is_held = false;
   EXPECT_EQ(await(second), "2");
+}
+
+TEST_F(Tallies, a_write_waits_for_only_one_of_many_slow_speculative_commands) {
+  tally_control.is_held = true;
+  for (int count = 0; count < 3; ++count) {
+    (void)propose(follower(), "peek", {}, Duration::seconds(6));
+  }
+  Heard last = heard_.back();
+  run_for(Duration::millis(100));
+  EXPECT_EQ(await(propose(follower(), "add", {}, Duration::seconds(6))), "2");
+  EXPECT_NE(await(last), "2");
+  run_for(Duration::seconds(5));  // the leader fails a late command after the one that is running
+  EXPECT_FALSE(node(leader()).write_timeout().has_value());
+  EXPECT_FALSE(node(follower()).write_timeout().has_value());
 }
 
 TEST_F(Tallies, large_replacements_get_entries_of_their_own) {

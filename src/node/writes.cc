@@ -20,7 +20,8 @@ constexpr Duration kThrottleBurst = Duration::millis(100);
 // batch is. A longer delay could make the clients of the next batch time out.
 constexpr int64_t kThrottleMicrosMax = 1'000'000;
 // The leader stops proposing once applying has been behind for this long, which is about three time
-// slices. An ordinary large batch takes less, so replicating and applying still overlap.
+// slices. An ordinary large batch takes less, so replicating and applying still overlap. A
+// speculative execution counts as slow after the same time.
 constexpr Duration kBehindMax = Duration::millis(10);
 
 }  // namespace
@@ -62,7 +63,8 @@ void Writes::propose_batches(const Expiry& expiry, Instant now) {
     return;  // the group is marked dirty when the transfer succeeds or fails
   }
   if (behind_since_ <= now - kBehindMax && state_.applied() < log_.commit()) {
-    return;  // end_slice() marks the group dirty when it has caught up
+    must_repack_ = true;  // timeouts may split the waiting commands into many batches
+    return;               // end_slice() marks the group dirty when it has caught up
   }
   // A small batch waits until the current WAL flush or replication round ends, to collect more
   // commands.
@@ -76,6 +78,11 @@ void Writes::propose_batches(const Expiry& expiry, Instant now) {
 bool Writes::propose_next(const Expiry& expiry, Instant now) {
   if (check_throttle(now)) {
     return false;
+  }
+  if (must_repack_ && speculation_ == nullptr) {
+    must_repack_ = false;
+    proposals_.repack();
+    drop_speculation();  // the cache gate may have prepared the previous batch
   }
   if (may_begin_speculation(expiry)) {
     const state::ApplyContext apply_context{state_.leader_time(now),
@@ -254,7 +261,11 @@ void Writes::advance_speculation() {
     speculation_->cancel();
   }
   if (!speculation_->is_over()) {
-    state_.slices().begin(context_.clock.now());
+    const Instant now = context_.clock.now();
+    if (state_.is_occupied() && now - state_.occupied_since() >= kBehindMax) {
+      must_repack_ = true;
+    }
+    state_.slices().begin(now);
     if (!state_.slices().carry_out(*speculation_)) {
       return turn_.mark_dirty();
     }

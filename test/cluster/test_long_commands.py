@@ -157,23 +157,35 @@ def test_long_commands_of_many_clients_do_not_pile_up_in_the_log(directory, keep
         keep(cluster)
 
 
-def test_nodes_are_not_ready_while_writes_time_out_behind_queued_scripts(three):
-    leader, follower = three.leader(), three.followers()[0]
-    client = client_of(follower)
-
-    def unready():
-        reasons = [node.status()["ready_why"] for node in (leader, follower)]
-        return "" if all("group 1 has timed out" in why for why in reasons) else str(reasons)
-
+def test_a_write_overtakes_the_queued_scripts_of_other_clients(three):
+    leader, node = three.leader(), three.followers()[0]
+    started = " long_command group=1 command=eval_ro "
     with contextlib.ExitStack() as stack:
-        for _ in range(5):  # each script runs for 5 s, and a write times out after 10 s
-            stack.enter_context(sent(follower, b'EVAL "while true do end" 0\r\n'))
-        three.wait(unready, 60)
-        client.client_kill_filter(_type="normal", skipme=True)
-    with contextlib.suppress(redis.ResponseError):  # no script may be running any more
-        client.script_kill()
-    three.wait_healthy(60)
-    assert client.set("after", 1)
+        for _ in range(5):
+            stack.enter_context(sent(node, b'EVAL_RO "while true do end" 0\r\n'))
+        wait_for_line(three, leader, started)
+        assert client_of(node).incr("counter") == 1
+        assert leader.log_text().count(started) <= 2  # the second may have just begun
+
+
+def test_a_node_is_not_ready_after_a_write_has_timed_out(directory, keep):
+    with Cluster(directory, count=1, settings=ONE_PARTITION) as cluster:
+        node = cluster.start().nodes[1]
+        put = (b"PUT /v1/kv/key?timeout=6s HTTP/1.1\r\nHost: localhost\r\n"
+               b"Content-Length: 1\r\n\r\nv")
+        with sent(node, b'EVAL "while true do end" 0\r\n'):
+            wait_for_line(cluster, node, " long_command ")
+            with sent(node, put, node.http):
+                # The node answers this request after it has read the put. The put's timeout then
+                # passes while the node is paused.
+                assert node.status()["ready"]
+                node.pause()
+                time.sleep(6.5)
+                node.resume()
+                wait_for_line(cluster, node, "a write to group 1 has timed out")
+        assert not node.status()["ready"]
+        cluster.wait_healthy(60)
+        keep(cluster)
 
 
 @pytest.mark.unsanitized
