@@ -3,7 +3,6 @@
 
 #include <algorithm>
 #include <iterator>
-#include <span>
 #include <utility>
 
 #include "state/slots.h"
@@ -24,9 +23,9 @@ const Status kGone(Code::kUnknownOutcome, "the replica was shut down before the 
 // capacity keep a single burst of commands from occupying memory for ever.
 constexpr size_t kSpareVectors = 8;
 constexpr size_t kSpareCapacityMax = 65'536;
-// repack() copies the commands and blocks the event loop meanwhile, so it leaves the batches after
-// this many bytes as they are.
-constexpr size_t kRepackBytesMax = 32 * 1024 * 1024;
+// Splitting a batch copies it and blocks the event loop meanwhile, so one call of
+// defer_speculative() splits at most this many bytes.
+constexpr size_t kSplitBytesMax = 32 * 1024 * 1024;
 
 }  // namespace
 
@@ -54,32 +53,15 @@ inline void Proposals::append(const state::BatchCommand& command, bool is_specul
   open_is_speculative_ = open_is_speculative_ || is_speculative;
 }
 
-void Proposals::repack() {
-  if (!open_.empty()) {
-    full_.push_back(close_batch());
+void Proposals::reopen_batch() {
+  Batch batch = std::move(full_.back());
+  full_.pop_back();
+  state::BatchReader reader(batch.payload.view());
+  state::BatchCommand command;
+  for (size_t ordinal = 0; reader.next(command); ++ordinal) {
+    append(command, batch.commands[ordinal].is_speculative);
+    open_.push_back(std::move(batch.commands[ordinal]));
   }
-  std::vector<Batch> batches = std::exchange(full_, {});
-  auto end = batches.begin();
-  for (size_t bytes = 0; end != batches.end() && bytes < kRepackBytesMax; ++end) {
-    bytes += end->payload.size();
-  }
-  for (const bool is_speculative : {false, true}) {
-    for (Batch& batch : std::span(batches.begin(), end)) {
-      state::BatchReader reader(batch.payload.view());
-      state::BatchCommand command;
-      for (size_t ordinal = 0; reader.next(command); ++ordinal) {
-        if (Pending& pending = batch.commands[ordinal]; pending.is_speculative == is_speculative) {
-          append(command, is_speculative);
-          open_.push_back(std::move(pending));
-        }
-      }
-    }
-    if (!open_.empty()) {
-      full_.push_back(close_batch());
-    }
-  }
-  std::move(end, batches.end(), std::back_inserter(full_));
-  ++batches_taken_;
 }
 
 Proposals::Batch Proposals::close_batch() {
@@ -123,6 +105,27 @@ void Proposals::cut_next(size_t count) {
         split(full_.front(), [count](size_t ordinal, const Pending&) { return ordinal >= count; });
     full_.insert(full_.begin() + 1, std::move(rest));
   }
+}
+
+void Proposals::defer_speculative() {
+  if (!open_.empty()) {
+    full_.push_back(close_batch());
+  }
+  std::vector<Batch> deferred;
+  size_t split_bytes = 0;
+  for (Batch& batch : std::exchange(full_, {})) {
+    if (std::ranges::all_of(batch.commands, &Pending::is_speculative)) {
+      deferred.push_back(std::move(batch));
+      continue;
+    }
+    if (batch.is_speculative && (split_bytes += batch.payload.size()) <= kSplitBytesMax) {
+      deferred.push_back(
+          split(batch, [](size_t, const Pending& pending) { return pending.is_speculative; }));
+    }
+    full_.push_back(std::move(batch));
+  }
+  std::ranges::move(deferred, std::back_inserter(full_));
+  ++batches_taken_;
 }
 
 Buffer Proposals::take_batch() {
@@ -314,7 +317,8 @@ Duration Proposals::sweep(Instant now, bool is_speculating) {
 // batches. A batch may wait for seconds behind a script, so its commands can time out one by one.
 Duration Proposals::sweep_batches(Instant now, bool is_speculating) {
   const auto is_late = [now](const Pending& pending) { return pending.deadline <= now; };
-  if (std::any_of(open_.begin(), open_.end(), is_late)) {
+  const bool splits_open_batch = std::any_of(open_.begin(), open_.end(), is_late);
+  if (splits_open_batch) {
     full_.push_back(close_batch());
   }
   std::vector<Pending> late;
@@ -324,6 +328,11 @@ Duration Proposals::sweep_batches(Instant now, bool is_speculating) {
       std::move(gone.commands.begin(), gone.commands.end(), std::back_inserter(late));
       batches_taken_ += i == 0 ? 1 : 0;
     }
+  }
+  // Later commands must still join the open batch. Otherwise a client with short timeouts would
+  // give each slow command an entry of its own, and so a work limit of its own.
+  if (splits_open_batch && !full_.back().commands.empty()) {
+    reopen_batch();
   }
   std::erase_if(full_, [](const Batch& batch) { return batch.commands.empty(); });
   Duration longest;

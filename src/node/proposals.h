@@ -62,15 +62,15 @@ class Proposals {
   }
   // Splits the oldest batch after its first `count` commands. REQUIRES: next_batch() was called.
   void cut_next(size_t count);
-  // Repacks the waiting commands into as few batches as possible, with the speculative commands
-  // last. Their senders never rely on their order. REQUIRES: no batch is being executed.
-  void repack();
+  // Moves the waiting speculative commands behind the other waiting commands. Their senders never
+  // rely on their order. REQUIRES: no batch is being executed.
+  void defer_speculative();
   // Removes the oldest batch and returns its payload. The caller must then call proposed() or
   // refused(). Before logging the payload, the caller may replace its scripts by the changes that
   // they made when the leader executed them speculatively. If another leader later overwrites the
   // log entry, the retry uses the original commands.
   [[nodiscard]] Buffer take_batch();
-  // Increases whenever the oldest batch is taken, is repacked, or loses a command to a timeout.
+  // Increases whenever the oldest batch is taken, is reordered, or loses a command to a timeout.
   // Callers use it to detect that the next batch has changed.
   [[nodiscard]] uint64_t batches_taken() const { return batches_taken_; }
   void proposed(Index index, Term term);
@@ -154,6 +154,8 @@ class Proposals {
   // append its Pending to open_.
   void append(const state::BatchCommand& command, bool is_speculative);
   [[nodiscard]] Batch close_batch();
+  // Makes the newest closed batch the open one again. REQUIRES: the open batch is empty.
+  void reopen_batch();
   void fail(std::vector<Pending>& commands, const Status& status);
   // Removes the commands for which `leaves(ordinal, pending)` is true, and returns them.
   template <class Leaves>

@@ -308,6 +308,18 @@ TEST_F(Tallies, steady_plain_commands_do_not_starve_a_tried_one) {
   EXPECT_NE(peek, "");
 }
 
+TEST_F(Tallies, steady_long_commands_do_not_starve_a_speculative_one) {
+  (void)hold(leader(), "long");
+  run_for(Duration::millis(20));
+  Heard peek = propose(leader(), "peek");
+  for (int count = 0; count < 5; ++count) {
+    (void)propose(leader(), "long");
+    run_for(Duration::millis(20));
+  }
+  tally_control.is_held = false;
+  EXPECT_EQ(await(peek), "2") << "a later command has overtaken it";
+}
+
 TEST_F(Tallies, a_tried_command_that_changes_nothing_writes_no_log) {
   const Index before = last_index();
   EXPECT_EQ(await(propose(leader(), "peek")), "1");

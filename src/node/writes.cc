@@ -63,8 +63,7 @@ void Writes::propose_batches(const Expiry& expiry, Instant now) {
     return;  // the group is marked dirty when the transfer succeeds or fails
   }
   if (behind_since_ <= now - kBehindMax && state_.applied() < log_.commit()) {
-    must_repack_ = true;  // timeouts may split the waiting commands into many batches
-    return;               // end_slice() marks the group dirty when it has caught up
+    return;  // end_slice() marks the group dirty when it has caught up
   }
   // A small batch waits until the current WAL flush or replication round ends, to collect more
   // commands.
@@ -79,9 +78,10 @@ bool Writes::propose_next(const Expiry& expiry, Instant now) {
   if (check_throttle(now)) {
     return false;
   }
-  if (must_repack_ && speculation_ == nullptr) {
-    must_repack_ = false;
-    proposals_.repack();
+  // The scripts are overtaken only once for each slow one, so they cannot starve either.
+  if (was_speculation_slow_ && speculation_ == nullptr) {
+    was_speculation_slow_ = false;
+    proposals_.defer_speculative();
     drop_speculation();  // the cache gate may have prepared the previous batch
   }
   if (may_begin_speculation(expiry)) {
@@ -263,7 +263,7 @@ void Writes::advance_speculation() {
   if (!speculation_->is_over()) {
     const Instant now = context_.clock.now();
     if (state_.is_occupied() && now - state_.occupied_since() >= kBehindMax) {
-      must_repack_ = true;
+      was_speculation_slow_ = true;
     }
     state_.slices().begin(now);
     if (!state_.slices().carry_out(*speculation_)) {
