@@ -150,10 +150,13 @@ def test_long_commands_of_many_clients_do_not_pile_up_in_the_log(directory, keep
                 stack.enter_context(sent(node, command.replace(b"??", b"%02d" % number)))
                 time.sleep(0.01)  # commands that arrive together would share an entry anyway
             client.client_kill_filter(_type="normal", skipme=True)
-        node.kill()
-        node.start()
-        cluster.wait_healthy(300)
-        assert 1 <= len(client_of(node).keys("union-*")) <= count / 3
+
+        def backlog():
+            group = node.status()["groups"][1]
+            return "" if group["applied"] == group["last"] else "the log is not applied yet"
+        cluster.wait(backlog, 300)
+        assert client.set("after", 1)
+        assert 1 <= len(client.keys("union-*")) <= count / 3
         keep(cluster)
 
 
