@@ -72,8 +72,12 @@ std::string summary(const json::object& status) {
   size_t led = 0;
   uint64_t lag = 0;
   size_t members = 0;
+  bool all_are_up = true;
   for (const json::object& node : objects_at(status, "nodes")) {
-    members += text_at(node, "state") != "removed" ? 1 : 0;
+    if (text_at(node, "state") != "removed") {
+      ++members;
+      all_are_up = all_are_up && text_at(node, "alive") == "yes";
+    }
   }
   for (const json::object& group : groups) {
     led += get_number(group, "leader") != 0 ? 1 : 0;
@@ -97,7 +101,8 @@ std::string summary(const json::object& status) {
           " entries behind\n";
   // A halted group has no leader although its nodes are up. Its own message names the remedy.
   const bool is_halted = text_at(status, "ready_why").find(" is halted ") != std::string::npos;
-  if (led < groups.size() && ready != "yes" && !awaits_founders(status) && !is_halted) {
+  const bool may_lack_nodes = !awaits_founders(status) && !(is_halted && all_are_up);
+  if (led < groups.size() && ready != "yes" && may_lack_nodes) {
     text +=
         "A group without a leader cannot be read or written until a majority of its nodes is up.\n"
         "Start the missing nodes, and do not delete any data directory. If a majority is lost,\n"

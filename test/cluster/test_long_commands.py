@@ -280,9 +280,15 @@ def test_a_halted_group_says_so_and_runs_again_without_the_command(three):
     locks = [nodes[0].client(30).post(f"/v1/locks/lock/acquire?domain={n}", {"owner": "a"})
              for n in range(12)]
     assert {answer.status for answer in locks} == {200, 500}, "the other groups must serve"
+    # The other groups can still lose their majority, which needs a different remedy.
+    for node in nodes[1:]:
+        assert node.stop() == 0
+    both = re.compile("group 1 is halted on this node.*Start the missing nodes", re.S)
+    three.wait(lambda: "" if both.search(cluster_status(nodes[0])) else "it gives no advice", 30)
+    assert nodes[0].stop() == 0
     for node in nodes:
         (node.data / f"skip-{number}").touch()
-    restart(nodes)
+        node.start()
     three.wait_healthy()
     client = client_of(nodes[0])
     assert client.get("before") == b"kept" and not client.exists("union")
