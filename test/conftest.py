@@ -11,7 +11,7 @@ import threading
 
 import pytest
 
-from cluster import BINARY, SETTINGS, STEADY, Cluster
+from cluster import BINARY, IS_SANITIZED, SETTINGS, STEADY, Cluster
 
 # Makes the loops of soak tests longer, for a nightly run on a dedicated machine.
 LONG = os.environ.get("QUORATE_LONG") == "1"
@@ -30,7 +30,6 @@ MEMORY = "/dev/shm"
 MEMORY_BYTES_MIN = 3 << 30
 # Seconds. On an idle machine, every test of the gate takes less than a tenth of this.
 HANGS_AFTER = 600
-IS_SANITIZED = pathlib.Path(BINARY).parent.name in ("asan", "tsan")
 ASAN_OPTIONS = ":".join([
     "verify_asan_link_order=0",  # allows the library that machine.py preloads
     "handle_abort=1",  # GCC's UBSan writes only to stderr, so it aborts, and this reports the stack

@@ -15,7 +15,7 @@ import time
 
 import pytest
 
-from cluster import STEADY, Cluster
+from cluster import IS_SANITIZED, STEADY, Cluster
 from redis_random import Connection, encoded
 from test_bombs import most_resident, resident
 
@@ -156,14 +156,15 @@ def run_attacks(cluster, share, timed):
         attacks = all_attacks(probe)
         results = []
         for attack in random.sample(attacks, int(len(attacks) * share)):
+            extra_max = 0
             # Only a time that is too long in each of three attempts is the attack's fault.
             for _ in range(3 if timed else 1):
                 seconds, blocked, extra = measure(node, probe, attack.request())
-                assert extra < EXTRA_BYTES_MAX, str(attack)
+                extra_max = max(extra_max, extra)
                 if blocked < BLOCKED_SECONDS_MAX:
                     break
                 assert probe.ask("FLUSHALL") == "+OK"
-            results.append((seconds, blocked, extra >> 20, str(attack)))
+            results.append((seconds, blocked, extra_max >> 20, str(attack)))
             if timed and (seconds > SECONDS_MAX or blocked > BLOCKED_SECONDS_MAX):
                 print(f"too slow: {attack}: {seconds:.2f} s, blocked for {blocked:.2f} s")
             if probe.ask("DBSIZE") > 100_000:
@@ -171,6 +172,7 @@ def run_attacks(cluster, share, timed):
         assert probe.ask("SET after 1") == "+OK"
     worst = [max(results, key=lambda result: result[at]) for at in range(3)]
     print(f"\n{len(results)} attacks. The most seconds, blocked seconds and MiB:", *worst, sep="\n")
+    assert worst[2][2] < EXTRA_BYTES_MAX >> 20
     assert not timed or (worst[0][0] < SECONDS_MAX and worst[1][1] < BLOCKED_SECONDS_MAX)
 
 
@@ -187,7 +189,7 @@ def test_a_node_survives_a_sample_of_the_attacks(single):
 
 @pytest.mark.soak
 def test_no_attack_takes_too_much_time_or_memory(single):
-    run_attacks(single, 1, timed=True)
+    run_attacks(single, 1, timed=not IS_SANITIZED)
 
 
 # ---- small requests that meet the large state of earlier requests --------------------------------
@@ -245,4 +247,33 @@ def test_no_request_blocks_the_loop_after_others_have_built_up_state(single, nam
     with probe.socket:
         seconds, blocked, extra = measure(node, probe, encoded([command]), preparation)
     print(f"\n{name}: {seconds:.2f} s, blocked for {blocked:.3f} s, {extra >> 20} MiB more")
-    assert seconds < SECONDS_MAX and blocked < BLOCKED_SECONDS_MAX and extra < EXTRA_BYTES_MAX
+    assert extra < EXTRA_BYTES_MAX
+    assert IS_SANITIZED or (seconds < SECONDS_MAX and blocked < BLOCKED_SECONDS_MAX)
+
+
+@pytest.mark.soak
+def test_reordering_the_commands_behind_a_slow_script_does_not_block_the_loop(single):
+    """The leader copies the waiting commands when it lets writes overtake scripts."""
+    write = encoded([[b"set", b"key", b"v" * 1_000_000]])  # a larger one would be paced
+    requests = [encoded([script(b"while true do end")])] * 3
+    requests += [*[write] * 10, encoded([script(b"return redis.call('incr', 'scripts')")])] * 120
+    node = single.start().running()[0]
+
+    def send_and_wait():
+        with contextlib.ExitStack() as stack:
+            links = []
+            for request in requests:
+                link = stack.enter_context(socket.create_connection(("127.0.0.1", node.resp)))
+                link.sendall(request)
+                links.append(link)
+            for link in links:
+                link.recv(1)
+
+    probe = Connection(node.resp)
+    with probe.socket:
+        client = threading.Thread(target=send_and_wait)
+        client.start()
+        blocked = longest_block(node, probe, lambda: not client.is_alive(), 10_000)
+        assert probe.ask("STRLEN key") == 1_000_000
+    print(f"\nblocked for {blocked:.3f} s")
+    assert IS_SANITIZED or blocked < BLOCKED_SECONDS_MAX

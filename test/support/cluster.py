@@ -18,6 +18,7 @@ from client import Client, Lost, NotSent
 
 BINARY = os.environ.get("QUORATE_BINARY") or str(
     pathlib.Path(__file__).resolve().parents[2] / "build/release/quorate")
+IS_SANITIZED = pathlib.Path(BINARY).parent.name in ("asan", "tsan")
 GROUPS = 4
 # Generous timeouts for a busy machine. A cluster is normally healthy within two seconds.
 HEALTHY_WITHIN = 60.0
