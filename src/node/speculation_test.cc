@@ -240,7 +240,7 @@ TEST_F(Tallies, commands_that_wait_for_a_long_command_share_one_entry) {
   (void)hold(leader(), "long");
   for (int count = 0; count < 5; ++count) {
     run_for(Duration::millis(100));
-    (void)propose(leader(), "add", {}, Duration::millis(1));  // its timeout closes the open batch
+    (void)propose(leader(), "add", {}, Duration::millis(1));  // times out while the batch is open
     (void)propose(leader(), "long");
   }
   run_for(Duration::millis(100));
