@@ -634,7 +634,7 @@ Taken limit(Client& client, Arguments arguments) {
   uint64_t millis = 0;
   if (!read_whole(arguments[2], command.burst) || !read_whole(arguments[3], command.tokens) ||
       !read_whole(arguments[4], millis) || millis > limits::kTtlMillisMax) {
-    error = kNotAnInteger;
+    return client.refuse(kNotAnInteger);
   }
   command.period = Duration::millis(static_cast<int64_t>(millis));
   command.cost = words.cost;

@@ -9,7 +9,9 @@ import contextlib
 import dataclasses
 import pathlib
 import random
+import re
 import socket
+import struct
 import threading
 import time
 
@@ -74,11 +76,22 @@ class Attack:
         return f"{' '.join(words)} ({self.mode})"
 
 
-def attacks_on(name, arity, examples):
-    """`name` has one word, or two for a subcommand."""
-    generic = name + [b"1"] * (abs(arity) - len(name))
-    generic += [b"[", b"1", b"]"] if arity < 0 else []
-    for example in [each for each in examples if each[:len(name)] == name] or [generic]:
+def examples_of_all_commands(probe):
+    """Yields a name, an arity and an example. A name has one word, or two for a subcommand."""
+    lines = EXAMPLES.read_bytes().splitlines()
+    listed = [line.split() for line in lines if line and not line.startswith(b"#")]
+    for row in (row for command in probe.ask("COMMAND") for row in command[9] or [command]):
+        name, arity = row[0].split(b"|"), row[1]
+        generic = name + [b"1"] * (abs(arity) - len(name))
+        if arity < 0:
+            # The last required argument is the one that repeats, so that the example is valid.
+            generic = [*generic[:max(len(name), len(generic) - 1)], b"[", b"1", b"]"]
+        for example in [each for each in listed if each[:len(name)] == name] or [generic]:
+            yield name, arity, example
+
+
+def all_attacks(probe):
+    for name, arity, example in examples_of_all_commands(probe):
         plain = [word for word in example if word not in (b"[", b"]")]
         yield from (Attack(plain, mode) for mode in ("multi", "script"))
         if plain != example:
@@ -90,13 +103,6 @@ def attacks_on(name, arity, examples):
                 yield Attack(repeated, random.choice(list(WORDS_MAX)))
             for word in LARGEST:
                 yield Attack([*before, word, *after], random.choice(("alone", "multi", "script")))
-
-
-def all_attacks(probe):
-    lines = EXAMPLES.read_bytes().splitlines()
-    examples = [line.split() for line in lines if line and not line.startswith(b"#")]
-    rows = [row for command in probe.ask("COMMAND") for row in command[9] or [command]]
-    return [attack for row in rows for attack in attacks_on(row[0].split(b"|"), row[1], examples)]
 
 
 def loop_seconds(node):
@@ -153,7 +159,7 @@ def run_attacks(cluster, share, timed):
     node = cluster.start().running()[0]
     probe = Connection(node.resp)
     with probe.socket:
-        attacks = all_attacks(probe)
+        attacks = list(all_attacks(probe))
         results = []
         for attack in random.sample(attacks, int(len(attacks) * share)):
             extra_max = 0
@@ -190,6 +196,48 @@ def test_a_node_survives_a_sample_of_the_attacks(single):
 @pytest.mark.soak
 def test_no_attack_takes_too_much_time_or_memory(single):
     run_attacks(single, 1, timed=not IS_SANITIZED)
+
+
+# ---- extreme numbers -----------------------------------------------------------------------------
+
+# The limits of the integer types, and the largest times that just fit into a finer unit.
+EXTREMES = [b"%d" % number for number in (
+    0, -1, 2**31, 2**32 - 1, 2**63 // 10**9, 2**63 // 10**6, 2**63 // 10**3, 2**63 - 1, -2**63,
+    2**64 - 1)]
+
+
+def requests_with_extreme_numbers(probe):
+    """Puts each number in the place of each argument, and behind each option that the command's
+    summary names."""
+    for name, arity, example in examples_of_all_commands(probe):
+        if name == [b"client", b"pause"]:
+            continue  # it would stop the test
+        words = expand(example, 1)
+        options = re.findall(rb"\b[A-Z]{2,}\b", probe.ask(f"COMMAND DOCS {name[0].decode()}")[1][1])
+        for number in EXTREMES:
+            yield from ([*words[:at], number, *words[at + 1:]]
+                        for at in range(len(name), len(words)))
+            yield from ([*words[:abs(arity)], option, number] for option in options if arity < 0)
+
+
+def test_no_argument_overflows(single):
+    """Most overflows are only visible under UndefinedBehaviorSanitizer, which stops the node."""
+    node = single.start().running()[0]
+    probe = Connection(node.resp)
+    with probe.socket:
+        requests = list(requests_with_extreme_numbers(probe))
+        assert b"lock.acquire lock exclusive owner WAIT -1".split() in requests
+        for words in requests:
+            with socket.create_connection(("127.0.0.1", node.resp)) as link:
+                link.sendall(encoded([words]))
+                link.settimeout(0.01)  # some commands wait for data
+                # Close with a reset, or the sockets in TIME_WAIT would use up the local ports.
+                link.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+                with contextlib.suppress(OSError):
+                    link.recv(1)
+            assert node.running, words
+        assert probe.ask("SET after 1") == "+OK"
+    print(f"\n{len(requests)} requests")
 
 
 # ---- small requests that meet the large state of earlier requests --------------------------------
