@@ -344,9 +344,10 @@ void Connection::flush() {
   if (!wakes_.empty()) {
     note_progress();
   }
-  if (writing_ || phase_ == Phase::kClosed) {
+  if (phase_ == Phase::kClosed) {
     return;
   }
+  // Check the budget even during a write, which never ends if the client has stopped reading.
   if (!hold_output(output_bytes())) {
     // The server has no memory for these responses. An error response could be wrong, because the
     // requests may have been executed, so close the connection.
@@ -354,6 +355,9 @@ void Connection::flush() {
     return;
   }
   count_output();
+  if (writing_) {
+    return;
+  }
   // Try a synchronous write first. The socket nearly always accepts everything, which saves an
   // asynchronous operation.
   if (output_.is_single() && output_.bytes() > 0) {
@@ -381,6 +385,9 @@ void Connection::write() {
 
 void Connection::on_written(const IoError& error, size_t size) {
   if (phase_ == Phase::kClosed) {
+    // close() had to keep the buffers of this write, and they no longer count against the budget.
+    // Free them now, because a request in flight can keep this object alive for many seconds.
+    output_ = {};
     return;
   }
   if (error) {

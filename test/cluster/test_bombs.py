@@ -488,6 +488,22 @@ def test_a_node_serves_after_a_bomb_and_its_memory_is_bounded(directory, kind):
         assert most_resident(node) < RESIDENT_MAX
 
 
+@pytest.mark.unsanitized
+@pytest.mark.parametrize("words", [("KV.GET", "big"), ("LRANGE", "list", "0", "-1")])
+def test_clients_that_read_nothing_share_one_limit_for_their_responses(directory, words):
+    with Cluster(directory, count=1) as made, contextlib.ExitStack() as stack:
+        node = made.start().nodes[1]
+        assert resp(node, ("SET", "big", "x" * BIG)) == b"+OK\r\n"
+        assert resp(node, ("RPUSH", "list", "x" * (7 << 20), "x" * (7 << 20))) == b":2\r\n"
+        before = resident(node)
+        for link in [stack.enter_context(connect(node)) for _ in range(300)]:
+            link.sendall(command(*words) * 10)
+        time.sleep(6)
+        # The limit is 256 MiB, and the buffers have spare capacity.
+        assert most_resident(node) - before < 700 << 20
+        assert resp(node, ("PING",)) == b"+PONG\r\n"
+
+
 def test_a_pipeline_may_copy_more_than_a_transaction(steady):
     """A forwarded pipeline travels as one transaction, but must not get its limits."""
     assert resp(steady.running()[0], ("SET", "{t}big", "x" * BIG)) == b"+OK\r\n"
