@@ -6,11 +6,11 @@
 namespace quorate::node {
 namespace {
 
-constexpr uint32_t kCrashesToHalt = 2;
+constexpr uint16_t kCrashesToHalt = 2;
 
-// The record in which the signal handler notes a crash while an entry is being applied (see
+// The guard with which the signal handler notes a crash while an entry is being applied (see
 // CrashGuard::Scope). It is thread-local because a signal handler cannot be given arguments.
-thread_local CrashFile::Record* volatile record_in_scope = nullptr;
+thread_local const CrashGuard* volatile guard_in_scope = nullptr;
 thread_local volatile uint64_t index_in_scope = 0;
 
 CrashFile::Record* crash_record_of(GroupId id, CrashFile* file) {
@@ -32,7 +32,10 @@ void CrashFile::on_start(uint64_t current_boot) {
       record = {};
     } else if (record.running != 0) {
       if (record.running != record.suspect) {
-        record = {.running = 0, .suspect = record.running, .command = 0, .crashes = 0};
+        record.suspect = record.running;
+        record.suspect_is_new = record.running_is_new;
+        record.command = 0;
+        record.crashes = 0;
       }
       record.running = 0;
       ++record.crashes;
@@ -51,15 +54,20 @@ void CrashFile::on_clean_stop() {
 
 CrashGuard::Scope::Scope(const CrashGuard& guard, Index index) {
   index_in_scope = index.value();
-  record_in_scope = guard.record_;
+  guard_in_scope = &guard;
 }
 
-CrashGuard::Scope::~Scope() { record_in_scope = nullptr; }
+CrashGuard::Scope::~Scope() { guard_in_scope = nullptr; }
 
 void CrashGuard::on_fatal_signal() {
-  if (record_in_scope != nullptr) {
-    record_in_scope->running = index_in_scope;
+  if (const CrashGuard* const guard = guard_in_scope; guard != nullptr && guard->record_) {
+    guard->set_running(Index(index_in_scope));
   }
+}
+
+void CrashGuard::set_running(Index index) const {
+  record_->running = index.value();
+  record_->running_is_new = watches(index) ? 0 : 1;
 }
 
 CrashGuard::CrashGuard(GroupId id, Context& context, Index last)
@@ -104,7 +112,7 @@ void CrashGuard::record(Index index, uint32_t command) {
     return;
   }
   progress_ = Progress::kRecorded;
-  record_->running = index.value();
+  set_running(index);
   if (is_suspect(index)) {
     record_->command = command;
     context_.applies_suspect = id_;

@@ -35,7 +35,11 @@ struct CrashFile {
     uint64_t running;  // the index of the entry that is being applied, or zero
     uint64_t suspect;  // the index of the entry that was being applied at the last crash, or zero
     uint32_t command;  // the position, within entry `suspect`, of the command that was started last
-    uint32_t crashes;  // the number of consecutive crashes while entry `suspect` was applied
+    uint16_t crashes;  // the number of consecutive crashes while entry `suspect` was applied
+    // An entry is new if it arrived after the process had started. Any other entry is replayed, so
+    // an earlier process may have applied it and replied to its clients.
+    uint8_t running_is_new;
+    uint8_t suspect_is_new;  // refers to the first of the crashes
   };
 
   // Called at startup. If the previous process died while it was applying an entry, counts a crash
@@ -120,6 +124,7 @@ class CrashGuard {
   [[nodiscard]] bool is_suspect(Index index) const {
     return record_ != nullptr && record_->suspect == index.value();
   }
+  void set_running(Index index) const;
   void end_entry();
 
   Index watched_until_;

@@ -85,6 +85,19 @@ TEST_F(Crashes, two_crashes_halt_the_group_until_it_retries_by_itself) {
   EXPECT_EQ(get("c"), "set");
 }
 
+TEST_F(Crashes, a_halt_warns_against_skipping_a_command_that_was_acknowledged) {
+  // crash_in() only sets the index. The flag must come from a real replay, which has to clear it.
+  stop();
+  file_->groups[kGroup.value()].running_is_new = 1;
+  ASSERT_TRUE(start().ok());
+  EXPECT_FALSE(halts());
+  crash_in(entry_);
+  crash_in(entry_);
+  ASSERT_TRUE(halts());
+  const std::string& why = node_->replicas().halted().at(kGroup);
+  EXPECT_NE(why.find("could lose an acknowledged write"), why.npos) << why;
+}
+
 TEST_F(Crashes, three_crashes_halt_the_group_until_a_clean_restart) {
   for (int times = 0; times < 3; ++times) {
     crash_in(entry_);

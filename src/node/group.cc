@@ -532,6 +532,11 @@ void Group::halt_after_crashes(const raft::Entry& entry) {
   if (context_.options.name_of_command != nullptr) {
     why += " (" + context_.options.name_of_command(command_at(entry, record.command)) + ")";
   }
+  if (record.suspect_is_new == 0) {
+    why +=
+        ". The crashes began during a replay, so a client may already have got a reply to this "
+        "command: skipping it could lose an acknowledged write";
+  }
   halt(why);
   guard_.on_halt(context_.now);
 }
