@@ -42,6 +42,10 @@ class Crashes : public OneNode {
     return !node_->replicas().halted().empty();
   }
 
+  [[nodiscard]] bool says(std::string_view text) const {
+    return node_->replicas().halted().at(kGroup).find(text) != std::string::npos;
+  }
+
   void TearDown() override { stop(); }
 
   const std::unique_ptr<CrashFile> file_ = std::make_unique<CrashFile>();
@@ -94,8 +98,17 @@ TEST_F(Crashes, a_halt_warns_against_skipping_a_command_that_was_acknowledged) {
   crash_in(entry_);
   crash_in(entry_);
   ASSERT_TRUE(halts());
-  const std::string& why = node_->replicas().halted().at(kGroup);
-  EXPECT_NE(why.find("could lose an acknowledged write"), why.npos) << why;
+  EXPECT_TRUE(says("began during a replay"));
+}
+
+TEST_F(Crashes, a_halt_warns_against_skipping_any_but_the_last_command_of_a_new_entry) {
+  for (const uint32_t command : {1, 2}) {
+    stop();
+    file_->groups[kGroup.value()] = {0, entry_.value(), command, 2, 0, 1};
+    ASSERT_TRUE(start().ok());
+    ASSERT_TRUE(halts());
+    EXPECT_EQ(says("could lose an acknowledged write"), command == 1);
+  }
 }
 
 TEST_F(Crashes, three_crashes_halt_the_group_until_a_clean_restart) {

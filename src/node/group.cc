@@ -532,10 +532,13 @@ void Group::halt_after_crashes(const raft::Entry& entry) {
   if (context_.options.name_of_command != nullptr) {
     why += " (" + context_.options.name_of_command(command_at(entry, record.command)) + ")";
   }
-  if (record.suspect_is_new == 0) {
-    why +=
-        ". The crashes began during a replay, so a client may already have got a reply to this "
-        "command: skipping it could lose an acknowledged write";
+  // Each command's reply is sent as soon as it is ready, and the position of the first crash is not
+  // recorded. So only the last command of a new entry is known not to have been completed here.
+  const bool is_last = command_at(entry, record.command + 1).body.empty();
+  if (record.suspect_is_new == 0 || !is_last) {
+    why += record.suspect_is_new == 0 ? ". The crashes began during a replay"
+                                      : ". The first crash may have happened in a later command";
+    why += ", so skipping this command could lose an acknowledged write";
   }
   halt(why);
   guard_.on_halt(context_.now);

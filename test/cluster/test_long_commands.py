@@ -23,7 +23,7 @@ MEMBERS = 500
 COPIES_MAX = 5_800
 STARTED = " long_command group=1 command=zunionstore "
 ENDED = " long_command_ended group=1 command=zunionstore "
-REPLAYED = "skipping it could lose an acknowledged write"
+WARNING = "could lose an acknowledged write"
 
 
 @pytest.fixture
@@ -210,7 +210,7 @@ def test_a_command_that_crashes_at_once_halts_its_group_after_two_crashes(direct
         crash()
         cluster.wait(lambda: "" if not node.running or " halted " in node.log_text() else "it runs")
         assert node.running and "crashed 2 times" in node.log_text()
-        assert REPLAYED not in node.log_text()
+        assert WARNING not in node.log_text()
         keep(cluster)
 
 
@@ -313,7 +313,7 @@ def test_a_restart_retries_the_command(directory, keep):
     with Cluster(directory, count=1, settings=ONE_PARTITION) as cluster:
         node = cluster.start().nodes[1]
         crash_twice(cluster, [node])
-        assert REPLAYED not in node.log_text()
+        assert WARNING not in node.log_text()
         length = len(node.log_text())
         restart([node])
         wait_for_line(cluster, node, ENDED, length)
