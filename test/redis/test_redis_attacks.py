@@ -5,11 +5,13 @@ The words of an example are repeated up to the limits of a request, or replaced 
 This finds work that the connection does without yielding. test/fuzz/attacks_test.cc attacks the
 state machine in the same way, with large keys. All times are the processor time of the node's
 event loop, so other programs on the machine hardly affect them."""
+import concurrent.futures
 import contextlib
 import dataclasses
 import pathlib
 import random
 import re
+import resource
 import socket
 import struct
 import threading
@@ -314,14 +316,15 @@ def test_reordering_the_commands_behind_a_slow_script_does_not_block_the_loop(si
                 link = stack.enter_context(socket.create_connection(("127.0.0.1", node.resp)))
                 link.sendall(request)
                 links.append(link)
-            for link in links:
-                link.recv(1)
+            return [link.recv(1) for link in links]
 
+    files_max = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
+    resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
     probe = Connection(node.resp)
-    with probe.socket:
-        client = threading.Thread(target=send_and_wait)
-        client.start()
-        blocked = longest_block(node, probe, lambda: not client.is_alive(), 10_000)
-        assert probe.ask("STRLEN key") == 1_000_000
+    with probe.socket, concurrent.futures.ThreadPoolExecutor() as pool:
+        client = pool.submit(send_and_wait)
+        blocked = longest_block(node, probe, client.done, 10_000)
+    # The endless scripts take 15 s in all, so a write can only succeed if it overtakes one.
+    assert b"+" in client.result()
     print(f"\nblocked for {blocked:.3f} s")
     assert IS_SANITIZED or blocked < BLOCKED_SECONDS_MAX
