@@ -125,6 +125,13 @@ TEST_F(KvBudget, the_commands_of_a_transaction_or_a_script_share_the_steps) {
   expect_refusal("work", "eval " + script + " 0", {.is_speculative = true});
 }
 
+TEST_F(KvBudget, a_script_that_catches_the_error_of_the_budget_cannot_call_another_command) {
+  start(kSteps);
+  run("set text " + times(300, "0"));
+  const std::string script = "for\ti=1,10\tdo\tredis.pcall('lcs','text','text')end\terror('end')";
+  expect_refusal("work", "eval " + script + " 0", {.is_speculative = true});
+}
+
 TEST_F(KvBudget, undo_records_count_although_the_state_does_not_grow) {
   start(kMemory);
   run("rpush l " + times(20'000, "x"));

@@ -275,6 +275,8 @@ SEQUENCES = {
     "read a large set in a script": (MEMBERS, script(b"return redis.call('smembers', 's')")),
     "undo large copies": ([[b"setrange", b"s", b"8388000", b"x"]], script(
         b"while true do redis.pcall('copy', 's', 'd', 'replace') end")),
+    "catch the errors of the budget": ([[b"setrange", b"s", b"8388000", b"x"]], script(
+        b"while true do redis.pcall('bitop', 'xor', 'd', 's') end")),
     "compare long strings": ([], script(
         b"local s = string.rep('\\0', 2^23) s = s .. s .. s return s < s .. 'x'")),
     "compare a long string with itself": ([], script(

@@ -297,6 +297,12 @@ template <bool kRaises>
 int call_command(lua_State* lua) {
   Sandbox& sandbox = Sandbox::of(lua);
   Job& job = sandbox.job();
+  // The script has caught a limit error, so it will be undone. Stop it now: a command that is over
+  // budget fails before it yields, so a loop of them would block the event loop.
+  if (!job.call.session.limit.ok()) {
+    job.text = error_text(job.call.session.limit);
+    sandbox.abandon(Outcome::kDone, job.text.c_str());
+  }
   std::string_view error = take_words(lua, job);
   job.text.clear();
   Reply reply(job.text, job.protocol, limits::kRedisReplyBytesMax);
