@@ -15,6 +15,13 @@ struct ByteSet {
   std::array<uint64_t, 4> words = {};
 
   void add(size_t byte) { words[byte / 64] |= uint64_t{1} << (byte % 64); }
+  void add_range(size_t low, size_t high) {
+    for (size_t word = low / 64; word <= high / 64; ++word) {
+      const uint64_t from_low = ~uint64_t{0} << (word == low / 64 ? low % 64 : 0);
+      const uint64_t to_high = ~uint64_t{0} >> (word == high / 64 ? 63 - high % 64 : 0);
+      words[word] |= from_low & to_high;
+    }
+  }
   void invert() {
     for (uint64_t& word : words) {
       word = ~word;
@@ -36,9 +43,7 @@ ByteSet read_class(std::string_view pattern, size_t& at) {
       accepted.add(byte_at(pattern, ++at));
     } else if (at + 2 < pattern.size() && pattern[at + 1] == '-') {
       const auto [low, high] = std::minmax({byte_at(pattern, at), byte_at(pattern, at + 2)});
-      for (size_t byte = low; byte <= high; ++byte) {
-        accepted.add(byte);
-      }
+      accepted.add_range(low, high);
       at += 2;
     } else {
       accepted.add(byte_at(pattern, at));
@@ -78,6 +83,10 @@ std::optional<Glob> Glob::compile(std::string_view pattern) {
 
 // Compiles the pattern into a nondeterministic automaton with one state (one bit) per element, such
 // as "a", "?" or "[a-z]". The pattern's length is an upper bound on the number of elements.
+//
+// PUBLISH compiles every subscribed pattern, so an element that accepts many bytes must not cost
+// more than a letter. An element therefore marks only the bytes at which its answer differs from
+// that for the previous byte. One pass at the end turns these differences into the table.
 Glob::Glob(std::string_view pattern)
     : words_(pattern.size() / 64 + 1), stars_(words_), accepts_(256 * words_) {
   for (size_t at = 0; at < pattern.size();) {
@@ -88,13 +97,24 @@ Glob::Glob(std::string_view pattern)
       continue;
     }
     const ByteSet accepted = read_element(pattern, at);
+    uint64_t carried = 0;
     for (size_t word = 0; word < accepted.words.size(); ++word) {
-      for (uint64_t bits = accepted.words[word]; bits != 0; bits &= bits - 1) {
-        const size_t byte = 64 * word + static_cast<size_t>(std::countr_zero(bits));
+      const uint64_t bits = accepted.words[word];
+      for (uint64_t changes = bits ^ (bits << 1 | carried); changes != 0; changes &= changes - 1) {
+        const size_t byte = 64 * word + static_cast<size_t>(std::countr_zero(changes));
         accepts_[byte * words_ + end_ / 64] |= state;
       }
+      carried = bits >> 63;
     }
     ++end_;
+  }
+  const size_t words = words_;
+  for (size_t word = 0; word < words; ++word) {
+    uint64_t states = 0;
+    for (size_t byte = 0; byte < 256; ++byte) {
+      states ^= accepts_[byte * words + word];
+      accepts_[byte * words + word] = states;
+    }
   }
 }
 

@@ -49,6 +49,21 @@ TEST(glob, a_pattern_matches_the_whole_text) {
   }
 }
 
+TEST(glob, a_range_accepts_exactly_its_bytes) {
+  constexpr int kBounds[] = {0, 1, 63, 64, 65, 127, 128, 191, 192, 254, 255};
+  for (const int low : kBounds) {
+    for (const int high : kBounds) {
+      const std::string range = {static_cast<char>(low), '-', static_cast<char>(high), ']'};
+      for (int byte = 0; byte < 256; ++byte) {
+        const std::string text(1, static_cast<char>(byte));
+        const bool is_inside = std::min(low, high) <= byte && byte <= std::max(low, high);
+        ASSERT_EQ(matches("[" + range, text), is_inside) << low << " " << high << " " << byte;
+        ASSERT_EQ(matches("[^" + range, text), !is_inside) << low << " " << high << " " << byte;
+      }
+    }
+  }
+}
+
 // Reference implementation: tries every substring that a star could match.
 bool matches_slowly(std::string_view pattern, std::string_view text) {
   if (pattern.empty()) {

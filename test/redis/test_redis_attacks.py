@@ -304,6 +304,20 @@ def test_no_request_blocks_the_loop_after_others_have_built_up_state(single, nam
 
 
 @pytest.mark.soak
+def test_wildcards_in_subscribed_patterns_cost_a_publisher_no_more_than_letters(single):
+    node = single.start().running()[0]
+    publish = encoded([[b"publish", b"c" * 60, b"message"]] * 20)
+    seconds = {}
+    probe = Connection(node.resp)
+    with probe.socket:
+        for element in b"a", b"?", b"[^a]":
+            subscribe = [b"psubscribe", *(b"*%b%d" % (element * 14, n) for n in range(9_000))]
+            seconds[element] = measure(node, probe, publish, [[b"hello", b"3"], subscribe])[0]
+    print(f"\nseconds for 20 messages: {seconds}")
+    assert max(seconds.values()) < 3 * seconds[b"a"]
+
+
+@pytest.mark.soak
 def test_reordering_the_commands_behind_a_slow_script_does_not_block_the_loop(single):
     """The leader copies the waiting commands when it lets writes overtake scripts."""
     write = encoded([[b"set", b"key", b"v" * 1_000_000]])  # a larger one would be paced
