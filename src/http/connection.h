@@ -58,7 +58,7 @@ class Connection final : public listener::Connection {
   void on_drain() override;
   void on_closed() override { tell_gone(); }
   [[nodiscard]] Room plan_room() override;
-  [[nodiscard]] size_t parser_bytes() const override { return taken_bytes_; }
+  [[nodiscard]] size_t request_bytes() const override { return taken_bytes_; }
 
   [[nodiscard]] bool parse();
   void begin_head();

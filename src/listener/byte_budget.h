@@ -1,12 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
 // ByteBudget: limits the memory that one server uses for its clients, over all its connections. One
-// budget is for received requests, and one for responses that clients have not read yet.
+// budget is for requests that are being received or wait for their responses, and one for responses
+// that clients have not read yet.
 //
 // Each request has a size limit, but thousands of clients within that limit could still exhaust the
 // memory. So a connection reserves its memory through a ByteShare, and is refused when the budget
 // is used up. A small amount per connection is not counted, so that ordinary requests are served
 // even while others fill the budget. A server thus uses at most
 //   connections_max * kFreeBytes + bytes_max.
+// A request counts once, although the node copies it on its way into the log.
 //
 // A budget is not thread-safe: it must only be used on one event loop.
 #pragma once

@@ -230,7 +230,10 @@ void Connection::drop_input() {
   if (!reading_) {
     input_ = {};
   }
-  input_share_.drop();
+  // Requests in flight keep their part of the reservation until the connection is destroyed.
+  if (!owes_answers()) {
+    input_share_.drop();
+  }
 }
 
 // Makes space for the next read, and keeps the unconsumed input. The buffer only grows as bytes
@@ -258,12 +261,20 @@ void Connection::make_room() {
 
 void Connection::read() {
   const bool is_wanted = phase_ == Phase::kLingering || (is_open() && !is_full() && wants_input());
-  if (reading_ || input_ended_ || !is_wanted) {
+  if (input_ended_ || !is_wanted) {
+    return;
+  }
+  if (reading_) {
+    (void)hold_input();  // releases the memory of requests that have been answered
     return;
   }
   make_room();
-  if (!input_share_.hold(input_.size() + parser_bytes()) && can_take()) {
-    refuse(Refusal::kTooMuchInput);
+  awaits_input_memory_ = !hold_input() && can_take();
+  if (awaits_input_memory_) {
+    // If earlier requests are in flight, their responses free memory and resume the reading.
+    if (!owes_answers()) {
+      refuse(Refusal::kTooMuchInput);
+    }
     return;
   }
   if (input_end_ == input_.size()) {

@@ -163,8 +163,9 @@ class Connection : public std::enable_shared_from_this<Connection> {
   virtual void on_drain() = 0;
   virtual void on_closed() = 0;
   [[nodiscard]] virtual Room plan_room() = 0;
-  // The memory that the parser holds for the next request, in addition to the input buffer.
-  [[nodiscard]] virtual size_t parser_bytes() const = 0;
+  // The memory that requests use outside the input buffer: in the parser, or while they wait for
+  // their responses. It counts against the server's budget for input.
+  [[nodiscard]] virtual size_t request_bytes() const = 0;
 
   // ---- for the protocol -----------------------------------------------------------------------
   [[nodiscard]] std::string_view input() const {
@@ -181,6 +182,8 @@ class Connection : public std::enable_shared_from_this<Connection> {
   // Updates this connection's share of the server's output budget, to cover the unsent responses
   // and the estimated size of the responses in progress.
   void count_output() { (void)output_share_.hold(output_bytes() + expected_bytes_); }
+  // True if the connection has stopped reading because the server's budget for input is used up.
+  [[nodiscard]] bool awaits_input_memory() const { return awaits_input_memory_; }
   [[nodiscard]] bool is_writing() const { return writing_; }
   [[nodiscard]] bool is_closed() const { return phase_ == Phase::kClosed; }
 
@@ -212,6 +215,7 @@ class Connection : public std::enable_shared_from_this<Connection> {
 
   [[nodiscard]] bool is_full() const;
   [[nodiscard]] bool can_take() const { return is_open() && !is_full() && may_take(); }
+  [[nodiscard]] bool hold_input() { return input_share_.hold(input_.size() + request_bytes()); }
   [[nodiscard]] bool hold_output(size_t wanted);
   [[nodiscard]] bool is_stuck(Instant now) const;
   void queue_up();
@@ -236,6 +240,7 @@ class Connection : public std::enable_shared_from_this<Connection> {
   bool advancing_ = false;
   bool reading_ = false;
   bool writing_ = false;
+  bool awaits_input_memory_ = false;
   bool input_ended_ = false;
   bool filled_ = false;
   bool woken_ = false;

@@ -41,6 +41,40 @@ TEST_F(PipelineTest, the_commands_that_arrive_during_a_run_form_the_next_one) {
   EXPECT_TRUE(pipeline_.is_idle());
 }
 
+std::string append_of(size_t bytes) {
+  return "*3\r\n$6\r\nAPPEND\r\n$4\r\n{t}k\r\n$" + std::to_string(bytes) + "\r\n" +
+         std::string(bytes, 'v') + "\r\n";
+}
+
+TEST_F(PipelineTest, commands_in_flight_count_in_the_budget_for_input_even_after_a_disconnection) {
+  listener::ByteShare others = rig_.frontend.server().input_share();
+  ASSERT_TRUE(others.hold(listener::ByteBudget::kBytesMax - 300'000));
+  groups_.holds = true;
+  rig_.peer("open").say(append_of(100'000));
+  rig_.peer("gone").say(append_of(100'000));
+  rig_.peer("gone").hang_up();
+  rig_.peer("broken").say(append_of(100'000) + "*x\r\n");
+  EXPECT_TRUE(rig_.peer("refused").ask(append_of(150'000)).starts_with("-BUSY "));
+  EXPECT_EQ(rig_.ask("PING", "small"), "+PONG\r\n");
+  groups_.holds = false;
+  groups_.release(3);
+  rig_.run();
+  EXPECT_EQ(rig_.peer("later").ask(append_of(280'000)), ":580000\r\n");
+}
+
+TEST_F(PipelineTest, a_pipeline_waits_for_its_replies_if_the_budget_for_input_is_used_up) {
+  listener::ByteShare others = rig_.frontend.server().input_share();
+  ASSERT_TRUE(others.hold(listener::ByteBudget::kBytesMax + listener::ByteBudget::kFreeBytes));
+  groups_.holds = true;
+  for (int count = 0; count < 100; ++count) {
+    rig_.peer("a").say(append_of(1'000));
+  }
+  EXPECT_LT(client_.connection().in_flight(), 40u);
+  groups_.holds = false;
+  groups_.release(1);
+  EXPECT_TRUE(received().ends_with(":100000\r\n"));
+}
+
 TEST_F(PipelineTest, reads_need_no_entry_in_the_log) {
   add({"get", "{t}n"});
   add({"geodist", "{t}g", "a", "b"});

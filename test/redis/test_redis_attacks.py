@@ -344,3 +344,22 @@ def test_reordering_the_commands_behind_a_slow_script_does_not_block_the_loop(si
     assert b"+" in client.result()
     print(f"\nblocked for {blocked:.3f} s")
     assert IS_SANITIZED or blocked < BLOCKED_SECONDS_MAX
+
+
+@pytest.mark.soak
+@pytest.mark.unsanitized
+def test_commands_that_wait_for_slow_scripts_use_limited_memory(single):
+    """The clients send 2 GB, and disconnect without waiting for their replies."""
+    request = encoded([[b"eval_ro", b"while true do end", b"0", b"v" * 1_000_000]])
+    node = single.start().running()[0]
+    before = resident(node)
+    for _ in range(2_000):
+        with socket.create_connection(("127.0.0.1", node.resp)) as link:
+            with contextlib.suppress(ConnectionError):
+                link.sendall(request)
+    probe = Connection(node.resp)
+    with probe.socket:
+        assert probe.ask("SET after 1") == "+OK"
+    extra = most_resident(node) - before
+    print(f"\n{extra >> 20} MiB more")
+    assert extra < EXTRA_BYTES_MAX

@@ -148,9 +148,11 @@ class Connection final : public listener::Connection {
   // should not be produced until the client has read some.
   [[nodiscard]] bool is_congested(Ticket ticket) const;
   using listener::Connection::is_closed;
-  // True if the client has disconnected while one of its commands waits for earlier ones to finish.
-  // The socket is not read during that time, so this polls it explicitly.
-  [[nodiscard]] bool has_left_unnoticed() { return held_ && has_peer_left(); }
+  // True if the client has disconnected while its input waits for earlier commands to finish. The
+  // socket is not read during that time, so this polls it explicitly.
+  [[nodiscard]] bool has_left_unnoticed() {
+    return (held_ || awaits_input_memory()) && has_peer_left();
+  }
   [[nodiscard]] int protocol() const { return protocol_; }
   // True if the current command was a line of words instead of an array.
   [[nodiscard]] bool is_inline() const { return parser_.is_inline(); }
@@ -180,7 +182,9 @@ class Connection final : public listener::Connection {
   void on_drain() override;
   void on_closed() override;
   [[nodiscard]] Room plan_room() override;
-  [[nodiscard]] size_t parser_bytes() const override { return parser_.held_bytes(); }
+  [[nodiscard]] size_t request_bytes() const override {
+    return parser_.held_bytes() + asked_bytes_;
+  }
 
   void offer(Arguments arguments);
   void fail(const std::string& text);
