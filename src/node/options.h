@@ -66,6 +66,12 @@ struct Costs {
   Estimate read_by;  // size of the values in a query's response
 };
 
+// Identifies the source of a speculative command, for fair scheduling (fair_queue.h).
+struct Sender {
+  uint32_t user = 0;    // a hash of the user's name
+  uint32_t script = 0;  // a hash of the user's name and the script
+};
+
 struct CrashFile;
 
 // Identifies a command in the log of a group.
@@ -128,6 +134,10 @@ struct Options {
   CacheOptions cache;
   // Estimates the cost of requests for throttling. If not set, only a request's size counts.
   std::optional<Costs> costs;
+  // Finds out who has sent a speculative command. By default, all have the same sender.
+  Sender (*sender_of)(const state::BatchCommand& command) = [](const state::BatchCommand&) {
+    return Sender();
+  };
   // The service, if any, whose reads stay available without a quorum. A replica that has had no
   // leader for a few seconds serves them from its own, possibly stale, state. This applies only to
   // reads with ReadMode::allows_minority.

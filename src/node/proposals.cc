@@ -24,19 +24,20 @@ const Status kGone(Code::kUnknownOutcome, "the replica was shut down before the 
 constexpr size_t kSpareVectors = 8;
 constexpr size_t kSpareCapacityMax = 65'536;
 // Splitting a batch copies it and blocks the event loop meanwhile, so one call of
-// defer_speculative() splits at most this many bytes.
+// reorder() splits at most this many bytes.
 constexpr size_t kSplitBytesMax = 32 * 1024 * 1024;
 
 }  // namespace
 
 void Proposals::add(const state::Command& command, state::Done&& done, Instant deadline,
-                    bool is_speculative) {
+                    std::optional<Sender> sender) {
+  const bool is_speculative = sender.has_value();
   const bool is_own = command.session == state::kOwnSession;
   append({command.service, is_own ? SessionId() : command.session, command.sequence, command.key,
           command.body, command.level},
          is_speculative);
   open_.emplace_back(std::move(done), deadline, is_speculative ? Duration() : command.timeout,
-                     is_speculative, is_own);
+                     sender, is_own);
   ++pending_;
 }
 
@@ -59,7 +60,7 @@ void Proposals::reopen_batch() {
   state::BatchReader reader(batch.payload.view());
   state::BatchCommand command;
   for (size_t ordinal = 0; reader.next(command); ++ordinal) {
-    append(command, batch.commands[ordinal].is_speculative);
+    append(command, batch.commands[ordinal].is_speculative());
     open_.push_back(std::move(batch.commands[ordinal]));
   }
 }
@@ -79,23 +80,31 @@ const Buffer& Proposals::next_batch() {
   return full_.front().payload;
 }
 
-template <class Leaves>
-Proposals::Batch Proposals::split(Batch& batch, const Leaves& leaves) {
-  Batch parts[2];
-  state::BatchWriter writers[2];
+template <class Key, class KeyOf>
+std::map<Key, Proposals::Batch> Proposals::partition(Batch batch, const KeyOf& key_of) {
+  std::map<Key, Batch> parts;
+  std::map<Key, state::BatchWriter> writers;
   state::BatchReader reader(batch.payload.view());
   state::BatchCommand command;
   for (size_t ordinal = 0; reader.next(command); ++ordinal) {
     Pending& pending = batch.commands[ordinal];
-    const size_t part = leaves(ordinal, pending) ? 1 : 0;
-    writers[part].add(command);
-    parts[part].is_speculative = parts[part].is_speculative || pending.is_speculative;
-    parts[part].commands.push_back(std::move(pending));
+    const Key key = key_of(ordinal, pending);
+    writers[key].add(command);
+    Batch& part = parts[key];
+    part.is_speculative = part.is_speculative || pending.is_speculative();
+    part.commands.push_back(std::move(pending));
   }
-  parts[0].payload = Buffer::adopt(writers[0].build());
-  parts[1].payload = Buffer::adopt(writers[1].build());
-  batch = std::move(parts[0]);
-  return std::move(parts[1]);
+  for (auto& [key, part] : parts) {
+    part.payload = Buffer::adopt(writers[key].build());
+  }
+  return parts;
+}
+
+template <class Leaves>
+Proposals::Batch Proposals::split(Batch& batch, const Leaves& leaves) {
+  std::map<bool, Batch> parts = partition<bool>(std::move(batch), leaves);
+  batch = std::move(parts[false]);
+  return std::move(parts[true]);
 }
 
 void Proposals::cut_next(size_t count) {
@@ -107,25 +116,61 @@ void Proposals::cut_next(size_t count) {
   }
 }
 
-void Proposals::defer_speculative() {
+void Proposals::charge_next(std::span<const Duration> times) {
+  const std::vector<Pending>& commands = full_.front().commands;
+  ASSERT(times.size() <= commands.size());
+  for (size_t ordinal = 0; ordinal < times.size(); ++ordinal) {
+    if (const std::optional<Sender>& sender = commands[ordinal].sender) {
+      fair_queue_.charge(*sender, times[ordinal]);
+    }
+  }
+}
+
+// The batches are split in the order in which they will run, so that the limit on copying affects
+// only the later ones. A batch that remains mixed has the lowest rank of its commands.
+void Proposals::reorder() {
   if (!open_.empty()) {
     full_.push_back(close_batch());
   }
-  std::vector<Batch> deferred;
+  using Place = std::pair<Rank, size_t>;  // the rank, and the previous position in full_
+  std::map<Place, bool> is_mixed;
+  for (size_t position = 0; position < full_.size(); ++position) {
+    const auto [lowest, highest] = ranks_of(full_[position]);
+    is_mixed[{lowest, position}] = lowest != highest;
+  }
+  std::map<Place, Batch> sorted;
   size_t split_bytes = 0;
-  for (Batch& batch : std::exchange(full_, {})) {
-    if (std::ranges::all_of(batch.commands, &Pending::is_speculative)) {
-      deferred.push_back(std::move(batch));
+  for (const auto& [place, needs_split] : is_mixed) {
+    Batch& batch = full_[place.second];
+    if (!needs_split || (split_bytes += batch.payload.size()) > kSplitBytesMax) {
+      sorted[place] = std::move(batch);
       continue;
     }
-    if (batch.is_speculative && (split_bytes += batch.payload.size()) <= kSplitBytesMax) {
-      deferred.push_back(
-          split(batch, [](size_t, const Pending& pending) { return pending.is_speculative; }));
+    const auto by_rank = [this](size_t, const Pending& pending) { return rank_of(pending); };
+    for (auto& [rank, part] : partition<Rank>(std::move(batch), by_rank)) {
+      sorted[{rank, place.second}] = std::move(part);
     }
+  }
+  full_.clear();
+  for (auto& [place, batch] : sorted) {
     full_.push_back(std::move(batch));
   }
-  std::ranges::move(deferred, std::back_inserter(full_));
   ++batches_taken_;
+}
+
+Proposals::Rank Proposals::rank_of(const Pending& pending) const {
+  return pending.is_speculative() ? Rank(fair_queue_.rank_of(*pending.sender)) : std::nullopt;
+}
+
+std::pair<Proposals::Rank, Proposals::Rank> Proposals::ranks_of(const Batch& batch) const {
+  Rank lowest = rank_of(batch.commands.front());
+  Rank highest = lowest;
+  for (const Pending& pending : batch.commands) {
+    const Rank rank = rank_of(pending);
+    lowest = std::min(lowest, rank);
+    highest = std::max(highest, rank);
+  }
+  return {lowest, highest};
 }
 
 Buffer Proposals::take_batch() {

@@ -24,6 +24,9 @@
 #pragma once
 
 #include <cstdint>
+#include <map>
+#include <optional>
+#include <span>
 #include <string>
 #include <utility>
 #include <vector>
@@ -32,6 +35,7 @@
 #include "base/ids.h"
 #include "base/limits.h"
 #include "base/time.h"
+#include "node/fair_queue.h"
 #include "state/batch.h"
 #include "state/proposer.h"
 
@@ -42,8 +46,9 @@ class Proposals {
   explicit Proposals(GroupId group, NodeId node) : group_(group), node_(node) {}
 
   // ---- the open batch ---------------------------------------------------------------------------
+  // `sender` must be set if, and only if, the command is speculative.
   void add(const state::Command& command, state::Done&& done, Instant deadline,
-           bool is_speculative = false);
+           std::optional<Sender> sender = {});
   [[nodiscard]] bool has_batch() const { return !full_.empty() || !open_.empty(); }
   // Returns the size of the commands that are not yet proposed, so that the caller can decide
   // whether to wait for a larger batch. If a batch already accepts no more commands, returns
@@ -62,9 +67,12 @@ class Proposals {
   }
   // Splits the oldest batch after its first `count` commands. REQUIRES: next_batch() was called.
   void cut_next(size_t count);
-  // Moves the waiting speculative commands behind the other waiting commands. Their senders never
-  // rely on their order. REQUIRES: no batch is being executed.
-  void defer_speculative();
+  // Records how long the first commands of the oldest batch have run speculatively, for reorder().
+  void charge_next(std::span<const Duration> times);
+  // Moves the waiting speculative commands behind the other waiting commands, and sorts them by
+  // their senders' ranks (fair_queue.h). Those senders never rely on the order. The other commands
+  // keep theirs. REQUIRES: no batch is being executed.
+  void reorder();
   // Removes the oldest batch and returns its payload. The caller must then call proposed() or
   // refused(). Before logging the payload, the caller may replace its scripts by the changes that
   // they made when the leader executed them speculatively. If another leader later overwrites the
@@ -118,20 +126,21 @@ class Proposals {
 
  private:
   struct Pending {
-    Pending(state::Done&& done_in, Instant deadline_in, Duration wait_in, bool is_speculative_in,
-            bool is_own_in)
+    Pending(state::Done&& done_in, Instant deadline_in, Duration wait_in,
+            std::optional<Sender> sender_in, bool is_own_in)
         : done(std::move(done_in)),
           deadline(deadline_in),
           wait(wait_in),
-          is_speculative(is_speculative_in),
+          sender(sender_in),
           is_own(is_own_in) {}
+    [[nodiscard]] bool is_speculative() const { return sender.has_value(); }
 
     state::Done done;
     Instant deadline;
     // The time from add() to the deadline. It is zero for a speculative command, whose timeout says
     // nothing about the other commands (see WriteTimeout).
     Duration wait;
-    bool is_speculative;
+    std::optional<Sender> sender;
     bool is_own;  // submitted with kOwnSession, so it may be retried out of order
   };
   // A batch that was proposed as the entry (index, term) and has no outcome yet.
@@ -150,6 +159,12 @@ class Proposals {
     bool is_speculative = false;
   };
 
+  // Commands that are not speculative have no rank, which sorts before any rank.
+  using Rank = std::optional<FairQueue::Rank>;
+
+  [[nodiscard]] Rank rank_of(const Pending& pending) const;
+  // Returns the lowest and the highest rank of the batch's commands.
+  [[nodiscard]] std::pair<Rank, Rank> ranks_of(const Batch& batch) const;
   // Adds the command to the open batch, or to a new one if it does not fit. The caller must then
   // append its Pending to open_.
   void append(const state::BatchCommand& command, bool is_speculative);
@@ -157,6 +172,9 @@ class Proposals {
   // Makes the newest closed batch the open one again. REQUIRES: the open batch is empty.
   void reopen_batch();
   void fail(std::vector<Pending>& commands, const Status& status);
+  // Copies the commands into one batch for each distinct value of `key_of(ordinal, pending)`.
+  template <class Key, class KeyOf>
+  [[nodiscard]] static std::map<Key, Batch> partition(Batch batch, const KeyOf& key_of);
   // Removes the commands for which `leaves(ordinal, pending)` is true, and returns them.
   template <class Leaves>
   [[nodiscard]] static Batch split(Batch& batch, const Leaves& leaves);
@@ -180,6 +198,7 @@ class Proposals {
   std::vector<Pending> applying_;
   std::vector<std::vector<Pending>> spare_;  // empty vectors, kept for their capacity
   size_t pending_ = 0;
+  FairQueue fair_queue_;
 };
 
 }  // namespace quorate::node

@@ -11,7 +11,7 @@ constexpr Instant at(int64_t millis) { return Instant() + Duration::millis(milli
 
 class ProposalsTest : public ::testing::Test {
  protected:
-  void add(const std::string& name, int64_t deadline = 1000) {
+  void add(const std::string& name, int64_t deadline = 1000, std::optional<Sender> sender = {}) {
     state::Command command;
     command.body = name;
     proposals.add(
@@ -21,7 +21,23 @@ class ProposalsTest : public ::testing::Test {
                    (status.ok() ? std::string(answer) : std::string(row_of(status.code()).name)) +
                    " ";
         },
-        at(deadline));
+        at(deadline), sender);
+  }
+  // Proposes all batches, and returns the first letter of each command, with a space after each
+  // batch.
+  std::string propose_all() {
+    std::string order;
+    for (uint64_t index = 5; proposals.has_batch(); ++index) {
+      const Buffer payload = proposals.take_batch();
+      EXPECT_LE(payload.size(), limits::kRequestBytesMax);
+      state::BatchReader reader(payload.view());
+      for (state::BatchCommand command; reader.next(command);) {
+        order += command.body[0];
+      }
+      order += ' ';
+      proposals.proposed(Index(index), Term(1));
+    }
+    return order;
   }
   void propose(uint64_t index, uint64_t term) {
     (void)proposals.take_batch();
@@ -53,24 +69,39 @@ class ProposalsTest : public ::testing::Test {
   std::string heard;
 };
 
+TEST_F(ProposalsTest, after_a_slow_script_writes_go_first_and_that_script_goes_last) {
+  const Sender slow{.user = 1, .script = 1};
+  add("s", 1000, slow);
+  add("1");
+  add("u", 1000, Sender{.user = 1, .script = 2});
+  (void)proposals.next_batch();
+  add("t", 1000, slow);
+  add("o", 1000, Sender{.user = 2, .script = 3});
+  add("2");
+  add("p", 1000, Sender{.user = 3, .script = 4});
+  proposals.charge_next({{Duration::seconds(5)}});
+  proposals.reorder();
+  EXPECT_EQ(propose_all(), "1 2 op u s t ");
+}
+
+TEST_F(ProposalsTest, a_backlog_of_large_scripts_does_not_hide_another_users_script) {
+  const std::string large(limits::kRequestBytesMax / 3, 'x');
+  for (uint32_t count = 0; count < 10; ++count) {
+    add("s" + large, 1000, Sender{.user = 1, .script = count % 2});
+  }
+  add("o", 1000, Sender{.user = 2, .script = 3});
+  proposals.charge_next({{Duration::seconds(5)}});
+  proposals.reorder();
+  EXPECT_TRUE(propose_all().starts_with("o "));
+}
+
 // Otherwise a backlog of large commands that waited for a leader would be rejected as a whole.
 TEST_F(ProposalsTest, what_is_too_much_for_one_entry_goes_in_several_in_order) {
   const std::string great(limits::kRequestBytesMax / 3, 'x');
   for (const char* const name : {"a", "b", "c", "d", "e"}) {
     add(name + great);
   }
-  std::string order;
-  for (uint64_t index = 5; proposals.has_batch(); ++index) {
-    const Buffer payload = proposals.take_batch();
-    EXPECT_LE(payload.size(), limits::kRequestBytesMax);
-    state::BatchReader reader(payload.view());
-    for (state::BatchCommand command; reader.next(command);) {
-      order += command.body[0];
-    }
-    order += ' ';
-    proposals.proposed(Index(index), Term(2));
-  }
-  EXPECT_EQ(order, "ab cd e ");
+  EXPECT_EQ(propose_all(), "ab cd e ");
   EXPECT_EQ(proposals.pending(), 5u);
 }
 

@@ -28,7 +28,7 @@ void Speculation::run(state::Yielder* yielder) {
       continue;
     }
     if (machine_.effort_of(command.service, command.body) == state::Effort::kSpeculative) {
-      goes_on = run_speculative(command);
+      goes_on = run_speculative(command, ordinal);
     } else if (goes_on = add(command); goes_on) {
       (void)speculate(command);
     }
@@ -56,7 +56,7 @@ Speculation::Extent Speculation::extent() const {
   return extent;
 }
 
-bool Speculation::run_speculative(state::BatchCommand command) {
+bool Speculation::run_speculative(state::BatchCommand command, size_t ordinal) {
   const Instant now = clock_.now();
   const bool is_first = answers_.empty() && writer_.empty();
   if (!is_first && (now - begun_ >= kLongEnough ||
@@ -66,6 +66,8 @@ bool Speculation::run_speculative(state::BatchCommand command) {
   command_ends_ = now + Duration::millis(limits::kSpeculationMillisMax);
   state::SpeculationResult result = speculate(command);
   command_ends_ = Instant::never();
+  times_.resize(ordinal);
+  times_.push_back(clock_.now() - now);
   counters_.speculations_stopped += std::exchange(is_stopped_, false) ? 1 : 0;
   if (writer_.empty() && !result.changes) {
     answer_bytes_ += result.answer.size();

@@ -70,6 +70,9 @@ class Speculation final : public state::LongWork, private state::Yielder {
   [[nodiscard]] std::vector<std::string> take_answers() { return std::move(answers_); }
   [[nodiscard]] const Buffer& entry() const { return entry_; }
   [[nodiscard]] size_t entry_commands() const { return entry_commands_; }
+  // How long each speculative command has run, by its position in the batch. It ends with the last
+  // one that has run.
+  [[nodiscard]] const std::vector<Duration>& times() const { return times_; }
 
  private:
   // Describes the part of the batch that must be executed before it is logged: the speculative
@@ -82,7 +85,7 @@ class Speculation final : public state::LongWork, private state::Yielder {
   [[nodiscard]] Extent extent() const;
   // These functions process the next command of the batch. They return false if the log entry is
   // full or the time budget (kLongEnough) is used up. The entry then ends before this command.
-  [[nodiscard]] bool run_speculative(state::BatchCommand command);
+  [[nodiscard]] bool run_speculative(state::BatchCommand command, size_t ordinal);
   [[nodiscard]] bool add(const state::BatchCommand& command);
   [[nodiscard]] state::SpeculationResult speculate(const state::BatchCommand& command);
   bool maybe_yield() override;
@@ -101,6 +104,7 @@ class Speculation final : public state::LongWork, private state::Yielder {
 
   std::vector<std::string> answers_;
   size_t answer_bytes_ = 0;
+  std::vector<Duration> times_;
   state::BatchWriter writer_;
   Buffer entry_;
   size_t entry_commands_ = 0;

@@ -32,8 +32,11 @@ void Writes::add(const state::Command& command, state::Done&& done, Instant dead
          state_.origin());
     return;
   }
-  const state::Effort effort = state_.machine().effort_of(command.service, command.body);
-  proposals_.add(command, std::move(done), deadline, effort == state::Effort::kSpeculative);
+  std::optional<Sender> sender;
+  if (state_.machine().effort_of(command.service, command.body) == state::Effort::kSpeculative) {
+    sender = context_.options.sender_of({.service = command.service, .body = command.body});
+  }
+  proposals_.add(command, std::move(done), deadline, sender);
   ++context_.counters.proposals;
   turn_.mark_dirty();
 }
@@ -81,7 +84,7 @@ bool Writes::propose_next(const Expiry& expiry, Instant now) {
   // The scripts are overtaken only once for each slow one, so they cannot starve either.
   if (was_speculation_slow_ && speculation_ == nullptr) {
     was_speculation_slow_ = false;
-    proposals_.defer_speculative();
+    proposals_.reorder();
     drop_speculation();  // the cache gate may have prepared the previous batch
   }
   if (may_begin_speculation(expiry)) {
@@ -282,6 +285,9 @@ void Writes::advance_speculation() {
 // at the front that changed nothing need no log entry, and get their responses here. The commands
 // whose effects are in speculation_->entry() become the next batch to propose.
 void Writes::answer_speculative() {
+  if (was_speculation_slow_) {
+    proposals_.charge_next(speculation_->times());
+  }
   std::vector<std::string> answers = speculation_->take_answers();
   proposals_.cut_next(answers.size() + speculation_->entry_commands());
   if (answers.empty()) {

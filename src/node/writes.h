@@ -12,8 +12,9 @@
 // The leader proposes nothing while it is behind with applying (backpressure). A logged command
 // cannot be cancelled, not even by a restart, so the backlog of slow commands must stay out of the
 // log. The waiting commands then share an entry, which has a single work limit, or they time out.
-// After a slow script, the waiting scripts go behind the other commands. So an ordinary write
-// normally waits for only one script, however many are queued.
+// After a slow script, the waiting scripts go behind the other commands, and those of the same user
+// go last (fair_queue.h). So an ordinary write or another user's script normally waits for only one
+// slow script, however many are queued.
 #pragma once
 
 #include <memory>
@@ -125,7 +126,7 @@ class Writes final : private state::AnswerSink {
   std::unique_ptr<Speculation> speculation_;
   bool due_went_first_ = false;  // an expiry command was proposed since the last speculation
   bool is_throttled_ = false;
-  bool was_speculation_slow_ = false;  // the waiting scripts must go behind the other commands
+  bool was_speculation_slow_ = false;  // the waiting commands must be reordered
   // The state of the write rate limiter. Each proposed batch advances this time by its size divided
   // by the rate, and batches wait while it is too far in the future.
   Instant paid_at_;

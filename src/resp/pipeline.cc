@@ -196,9 +196,9 @@ void Pipeline::send() {
                                                              : kv::Run::Growth::kNone;
   }
   run.commands = sent_.commands;
-  const bool names_client = run.is_speculative && !is_once;
-  run.client = names_client ? connection_.peer() : std::string_view();
-  run.user = names_client && options.caller ? options.caller->name() : std::string_view();
+  // A retry with ONCE has the same user, but may come from another address.
+  run.client = run.is_speculative && !is_once ? connection_.peer() : std::string_view();
+  run.user = run.is_speculative && options.caller ? options.caller->name() : std::string_view();
   run.access = backend_.kv.access_of(options.caller, run.keyspace, sent_.slot, run.is_speculative);
   auto done = [this, owner = connection_.shared_from_this()](const Result<kv::Ran>& ran,
                                                              const state::Origin&) {

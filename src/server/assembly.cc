@@ -176,6 +176,7 @@ node::Options node_options(const Config& config) {
   options.snapshot_machine_percent = config.snapshot_state_percent;
   options.cache.rules.add(state::ServiceId::kKv, service::cache::kv_rule());
   options.costs = kv_costs();
+  options.sender_of = sender_of;
   return options;
 }
 

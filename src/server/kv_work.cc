@@ -5,6 +5,7 @@
 #include <variant>
 #include <vector>
 
+#include "base/hash.h"
 #include "base/limits.h"
 #include "kv/commands.h"
 #include "kv/state.h"
@@ -214,7 +215,32 @@ std::optional<RedisCommands> redis_commands_in(const state::BatchCommand& comman
   if (!run.has_value()) {
     return std::nullopt;
   }
-  return RedisCommands{name_of_run(*run), run->commands, run->client, run->user};
+  return RedisCommands{.name = name_of_run(*run),
+                       .encoded = run->commands,
+                       .otherwise = run->otherwise,
+                       .keyspace = run->keyspace.value(),
+                       .db = run->db,
+                       .client = run->client,
+                       .user = run->user};
+}
+
+// A script is identified by the first argument of the request's first speculative command, which is
+// its source, its SHA1 or the name of its function. A slow read has no such command.
+node::Sender sender_of(const state::BatchCommand& command) {
+  const std::optional<kv::Run> run = redis_run_in(command);
+  if (!run.has_value()) {
+    return {};
+  }
+  const uint64_t user = hash64(run->user);
+  std::string_view script;
+  std::vector<std::string_view> words;
+  for (Reader reader(run->commands); script.empty() && redis::read_command(reader, words);) {
+    const redis::Command* const found = redis::find_command(words.front());
+    if (found != nullptr && (found->flags & redis::kSpeculative) != 0 && words.size() > 1) {
+      script = words[1];
+    }
+  }
+  return {static_cast<uint32_t>(user), static_cast<uint32_t>(hash64(script, user))};
 }
 
 node::Costs kv_costs() {

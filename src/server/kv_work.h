@@ -2,7 +2,7 @@
 // Estimates the cost of key-value requests that are small but expensive: how many bytes of stored
 // values each replica must copy for a command, and how many bytes a query returns. The node uses
 // the estimates to throttle such requests. This file also extracts the names of Redis commands from
-// the Raft log, for reports about long-running commands.
+// the Raft log, for reports about long-running commands, and their senders for fair scheduling.
 #pragma once
 
 #include <optional>
@@ -19,10 +19,15 @@ struct RedisCommands {
   std::string name;  // for the operator, such as "multi copy del"
   // The commands as the client's connection encoded them. Points into the BatchCommand.
   std::string_view encoded;
+  std::string_view otherwise;  // the commands that run instead if a condition is false
+  uint64_t keyspace;
+  uint32_t db;
   std::string_view client;  // see kv::Run::client
   std::string_view user;
 };
 // Returns the Redis commands inside a command from the Raft log, or nullopt if it contains none.
 [[nodiscard]] std::optional<RedisCommands> redis_commands_in(const state::BatchCommand& command);
+// The implementation of node::Options::sender_of.
+[[nodiscard]] node::Sender sender_of(const state::BatchCommand& command);
 
 }  // namespace quorate::server

@@ -14,6 +14,7 @@ import pytest
 import redis
 
 from cluster import BINARY, STEADY, Cluster
+from test_dangerous import ROOT, secured, token_of
 
 ONE_PARTITION = {**STEADY, "cluster.partitions": 1}
 # Long enough for a node to report the command, and for the test to react.
@@ -170,6 +171,27 @@ def test_a_write_overtakes_the_queued_scripts_of_other_clients(three):
         wait_for_line(three, leader, started)
         assert client_of(node).incr("counter") == 1
         assert leader.log_text().count(started) <= 2  # the second may have just begun
+
+
+@pytest.mark.parametrize("users", ["two users", "one user"])
+def test_a_script_overtakes_the_queued_endless_scripts(directory, tmp_path, keep, users):
+    started = " long_command group=1 command=eval_ro "
+    with Cluster(directory, count=1, settings={**STEADY, **secured(tmp_path)}) as cluster:
+        node = cluster.nodes[1]
+        node.start()
+        cluster.wait(lambda: "" if node.ready() else "the node is not ready")
+        token = token_of(node, "other", "--grant", "reader") if users == "two users" else ROOT
+        with contextlib.ExitStack() as stack:
+            for number in range(6):
+                # A second user does not get more turns by sending different scripts.
+                source = f"while true do end -- {number if users == 'two users' else ''}"
+                request = f'AUTH {token}\r\nEVAL_RO "{source}" 0\r\n'
+                stack.enter_context(sent(node, request.encode()))
+            wait_for_line(cluster, node, started)
+            client = redis.Redis(port=node.resp, password=ROOT, socket_timeout=120)
+            assert client.eval("return redis.call('incr', 'counter')", 0) == 1
+            assert node.log_text().count(" long_command_ended ") <= 1
+        keep(cluster)
 
 
 def test_a_node_is_not_ready_after_a_write_has_timed_out(directory, keep):

@@ -1044,12 +1044,11 @@ class Commanding : public std::enable_shared_from_this<Commanding> {
     pending_->group = group;
     pending_->commands = share.commands;
     // Include the client's identity, so that a long-running command can be attributed to it. Leave
-    // it out if the request has an idempotency key: a retry may come from another address, but
-    // deduplication requires the same command bytes.
-    if (const Request& request = pending_->request; writing_.key.none()) {
-      run.client = request.peer;
-      run.user = request.caller == nullptr ? std::string_view() : request.caller->name();
-    }
+    // the address out if the request has an idempotency key: a retry may come from another address,
+    // but deduplication requires the same command bytes.
+    const Request& request = pending_->request;
+    run.client = writing_.key.none() ? request.peer : std::string_view();
+    run.user = request.caller == nullptr ? std::string_view() : request.caller->name();
     auto done = [self = shared_from_this()](const Result<kv::Ran>& ran,
                                             const state::Origin& origin) {
       self->handle_replies(ran, origin);

@@ -1,0 +1,52 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "node/fair_queue.h"
+
+#include <gtest/gtest.h>
+
+#include <cstdlib>
+
+namespace quorate::node {
+namespace {
+
+constexpr Sender kAda = {.user = 1, .script = 10};
+constexpr Sender kAdasOtherScript = {.user = 1, .script = 11};
+constexpr Sender kBob = {.user = 2, .script = 20};
+
+TEST(fair_queue, two_busy_users_get_equal_time_however_long_their_scripts_take) {
+  FairQueue queue;
+  // Time that a user has had alone is neither a debt nor a credit.
+  for (int count = 0; count < 10'000; ++count) {
+    queue.charge(kBob, Duration::millis(20));
+  }
+  Duration difference;
+  for (int count = 0; count < 10'000; ++count) {
+    const bool is_adas_turn = queue.rank_of(kAda) <= queue.rank_of(kBob);
+    const Duration time = is_adas_turn ? Duration::seconds(5) : Duration::millis(20);
+    queue.charge(is_adas_turn ? kAda : kBob, time);
+    difference = is_adas_turn ? difference + time : difference - time;
+    ASSERT_LE(std::abs(difference.millis()), 5'040);
+  }
+}
+
+TEST(fair_queue, a_slow_script_goes_behind_the_other_scripts_of_its_user) {
+  FairQueue queue;
+  queue.charge(kAda, Duration::millis(1));
+  EXPECT_EQ(queue.rank_of(kAda), queue.rank_of(kAdasOtherScript));
+  queue.charge(kAda, FairQueue::kSlowScript);
+  EXPECT_LT(queue.rank_of(kBob), queue.rank_of(kAdasOtherScript));
+  EXPECT_LT(queue.rank_of(kAdasOtherScript), queue.rank_of(kAda));
+}
+
+TEST(fair_queue, the_flows_that_are_least_ahead_are_forgotten_first) {
+  FairQueue queue;
+  queue.charge(kAda, Duration::seconds(5));
+  queue.charge(kBob, Duration::millis(1));
+  for (uint32_t user = 100; user < 1'000; ++user) {
+    queue.charge({.user = user, .script = user}, Duration::millis(2));
+  }
+  EXPECT_EQ(queue.rank_of(kAda).user, Duration::seconds(5));
+  EXPECT_EQ(queue.rank_of(kBob).user, Duration());
+}
+
+}  // namespace
+}  // namespace quorate::node
