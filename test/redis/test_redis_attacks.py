@@ -191,6 +191,20 @@ def single(directory, keep):
         keep(made)
 
 
+def test_every_example_gets_past_the_parser(single):
+    """The attacks ignore their replies, so they would not notice that they test nothing."""
+    node = single.start().running()[0]
+    probe = Connection(node.resp)
+    with probe.socket:
+        examples = [expand(example, 1) for *_, example in examples_of_all_commands(probe)]
+    for words in examples:
+        with socket.create_connection(("127.0.0.1", node.resp)) as link:
+            link.sendall(encoded([words]))
+            link.settimeout(0.3)
+            with contextlib.suppress(TimeoutError):  # some commands wait for data
+                assert not re.match(rb"-ERR (syntax|wrong number|unknown)", link.recv(100)), words
+
+
 def test_a_node_survives_a_sample_of_the_attacks(single):
     run_attacks(single, 0.005, timed=False)
 
