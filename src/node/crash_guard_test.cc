@@ -89,7 +89,7 @@ TEST_F(Crashes, two_crashes_halt_the_group_until_it_retries_by_itself) {
   EXPECT_EQ(get("c"), "set");
 }
 
-TEST_F(Crashes, a_halt_warns_against_skipping_a_command_that_was_acknowledged) {
+TEST_F(Crashes, a_halt_says_if_the_crashes_began_during_a_replay) {
   // crash_in() only sets the index. The flag must come from a real replay, which has to clear it.
   stop();
   file_->groups[kGroup.value()].running_is_new = 1;
@@ -101,14 +101,20 @@ TEST_F(Crashes, a_halt_warns_against_skipping_a_command_that_was_acknowledged) {
   EXPECT_TRUE(says("began during a replay"));
 }
 
-TEST_F(Crashes, a_halt_warns_against_skipping_any_but_the_last_command_of_a_new_entry) {
-  for (const uint32_t command : {1, 2}) {
-    stop();
-    file_->groups[kGroup.value()] = {0, entry_.value(), command, 2, 0, 1};
-    ASSERT_TRUE(start().ok());
-    ASSERT_TRUE(halts());
-    EXPECT_EQ(says("could lose an acknowledged write"), command == 1);
-  }
+TEST_F(Crashes, a_command_is_not_skipped_unless_a_copy_is_saved) {
+  options_.skipped = {{kGroup, entry_, 1}};
+  options_.save_command = [](const CommandId&, const state::BatchCommand&) {
+    return Status(Code::kResourceExhausted, "the disk is full");
+  };
+  stop();
+  ASSERT_TRUE(start().ok());
+  ASSERT_TRUE(halts());
+  EXPECT_TRUE(says("the disk is full"));
+  options_.skipped.clear();
+  stop();
+  ASSERT_TRUE(start().ok());
+  EXPECT_FALSE(halts());
+  EXPECT_EQ(get("b"), "set");
 }
 
 TEST_F(Crashes, three_crashes_halt_the_group_until_a_clean_restart) {

@@ -514,6 +514,14 @@ bool Group::apply_entry(const raft::Entry& entry) {
 // they succeeded.
 Status Group::apply_watched(const raft::Entry& entry, state::AnswerSink* proposers) {
   while (!state_.is_occupied() && guard_.skips(entry.index, state_.next_command())) {
+    const Result<std::string> saved = context_.options.save_command(
+        {id(), entry.index, state_.next_command()}, command_at(entry, state_.next_command()));
+    if (!saved.ok()) {
+      return Status(saved.status().code(),
+                    "cannot save a copy of the command that is to be "
+                    "skipped: " +
+                        saved.status().message());
+    }
     state_.skip_command();
     taker_.request();  // so that a new replica gets a snapshot and never sees this entry
   }
@@ -526,19 +534,18 @@ Status Group::apply_watched(const raft::Entry& entry, state::AnswerSink* propose
 
 void Group::halt_after_crashes(const raft::Entry& entry) {
   const CrashFile::Record& record = guard_.crashes();
+  const CommandId suspect{id(), entry.index, record.command};
+  const state::BatchCommand command = command_at(entry, record.command);
   std::string why = "the node crashed " + std::to_string(record.crashes) +
-                    " times while it applied command " +
-                    CommandId{id(), entry.index, record.command}.text();
+                    " times while it applied command " + suspect.text();
   if (context_.options.name_of_command != nullptr) {
-    why += " (" + context_.options.name_of_command(command_at(entry, record.command)) + ")";
+    why += " (" + context_.options.name_of_command(command) + ")";
   }
-  // Each command's reply is sent as soon as it is ready, and the position of the first crash is not
-  // recorded. So only the last command of a new entry is known not to have been completed here.
-  const bool is_last = command_at(entry, record.command + 1).body.empty();
-  if (record.suspect_is_new == 0 || !is_last) {
-    why += record.suspect_is_new == 0 ? ". The crashes began during a replay"
-                                      : ". The first crash may have happened in a later command";
-    why += ", so skipping this command could lose an acknowledged write";
+  const Result<std::string> saved = context_.options.save_command(suspect, command);
+  why += saved.ok() ? "; the command is saved in the file " + *saved + " in the data directory"
+                    : "; cannot save the command: " + saved.status().message();
+  if (record.suspect_is_new == 0) {
+    why += ". The crashes began during a replay, so the node may have completed the command before";
   }
   halt(why);
   guard_.on_halt(context_.now);

@@ -10,6 +10,7 @@
 #include <vector>
 
 #include "base/ids.h"
+#include "base/status.h"
 #include "base/time.h"
 #include "coherence/lines.h"
 #include "coherence/rules.h"
@@ -155,6 +156,10 @@ struct Options {
   std::vector<CommandId> skipped;
   // Names a command in messages for the operator. May be null.
   std::string (*name_of_command)(const state::BatchCommand& command) = nullptr;
+  // Durably saves a command that has halted its group or is about to be skipped, and returns the
+  // name of the file. A command is not skipped unless this succeeds.
+  using Save = std::function<Result<std::string>(const CommandId&, const state::BatchCommand&)>;
+  Save save_command = [](const CommandId&, const state::BatchCommand&) { return std::string(); };
   // Reports the progress of startup while Node::open() blocks. `step` is a string literal that
   // names the current phase, of which `done` out of `total` units are complete.
   using Progress = std::function<void(std::string_view step, uint64_t done, uint64_t total)>;

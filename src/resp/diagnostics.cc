@@ -33,22 +33,6 @@ std::string shortened_word(std::string_view word) {
          std::to_string(word.size() - kSlowWordBytesMax) + " more bytes)";
 }
 
-void append_escaped(std::string_view word, std::string& line) {
-  constexpr std::string_view kSpecial = "\\\"\n\r\t\a\b";
-  constexpr std::string_view kEscapes = "\\\"nrtab";
-  for (const char c : word) {
-    if (const size_t at = kSpecial.find(c); at != std::string_view::npos) {
-      line.append(1, '\\').append(1, kEscapes[at]);
-    } else if (c >= ' ' && c <= '~') {
-      line += c;
-    } else {
-      char hex[5];
-      std::snprintf(hex, sizeof(hex), "\\x%02x", static_cast<uint8_t>(c));
-      line += hex;
-    }
-  }
-}
-
 std::string monitor_line(Client& sender, const Row& row, Arguments arguments) {
   const int64_t micros = sender.context().clock.wall().micros();
   std::string line = std::to_string(micros / 1'000'000) + "." +
@@ -78,6 +62,22 @@ bool is_within_keyspace(const Table::Entry& entry) {
 }
 
 }  // namespace
+
+void append_escaped(std::string_view word, std::string& line) {
+  constexpr std::string_view kSpecial = "\\\"\n\r\t\a\b";
+  constexpr std::string_view kEscapes = "\\\"nrtab";
+  for (const char c : word) {
+    if (const size_t at = kSpecial.find(c); at != std::string_view::npos) {
+      line.append(1, '\\').append(1, kEscapes[at]);
+    } else if (c >= ' ' && c <= '~') {
+      line += c;
+    } else {
+      char hex[5];
+      std::snprintf(hex, sizeof(hex), "\\x%02x", static_cast<uint8_t>(c));
+      line += hex;
+    }
+  }
+}
 
 // ---- SlowLog ------------------------------------------------------------------------------------
 

@@ -93,4 +93,7 @@ class ClientPause {
   std::vector<std::pair<std::weak_ptr<Connection>, Ticket>> waiting_;
 };
 
+// Appends `word` to `line`, with backslash escapes for quotes and for unprintable bytes.
+void append_escaped(std::string_view word, std::string& line);
+
 }  // namespace quorate::resp

@@ -6,7 +6,6 @@
 #include <algorithm>
 #include <fstream>
 #include <iterator>
-#include <sstream>
 #include <string>
 
 #include "base/hash.h"
@@ -29,6 +28,7 @@
 #include "server/console/console.h"
 #include "server/declarations.h"
 #include "server/disk_watch.h"
+#include "server/halted_commands.h"
 #include "server/kv_work.h"
 #include "server/long_commands.h"
 #include "server/memory_watch.h"
@@ -122,26 +122,6 @@ node::Options::Progress progress_logger(const Log& log, const env::Clock& clock)
       log.info("loading", {{"step", step}, {"percent", done * 100 / std::max<uint64_t>(total, 1)}});
     }
   };
-}
-
-// To make the node skip a command of the Raft log, such as one that crashes it, the operator
-// creates the file "skip-GROUP-INDEX-POSITION" in the data directory.
-constexpr std::string_view kSkipPrefix = "skip-";
-
-Result<node::CommandId> command_to_skip(const std::string& file_name) {
-  const std::string text = file_name.substr(kSkipPrefix.size());
-  uint32_t group = 0;
-  uint64_t index = 0;
-  uint32_t position = 0;
-  char dash = 0;
-  std::istringstream(text) >> group >> dash >> index >> dash >> position;
-  const node::CommandId command{GroupId(group), Index(index), position};
-  if (command.text() != text) {
-    return Status(Code::kInvalidArgument, "cannot parse the file name " + file_name +
-                                              " in the data directory; the name must have the "
-                                              "form skip-GROUP-INDEX-POSITION");
-  }
-  return command;
 }
 
 }  // namespace
@@ -248,15 +228,14 @@ bool Assembly::is_in_other_zone(NodeId peer) const {
 
 Status Assembly::prepare_crash_guard(node::Options& options) {
   options.name_of_command = name_of_command;
-  const Result<std::vector<std::string>> names = disk_->list("");
-  RETURN_IF_ERROR(names);
-  for (const std::string& name : *names) {
-    if (name.starts_with(kSkipPrefix)) {
-      const Result<node::CommandId> command = command_to_skip(name);
-      RETURN_IF_ERROR(command);
-      options.skipped.push_back(*command);
-      log_.warning("recovery", {{"note", "command " + command->text() + " is skipped"}});
-    }
+  options.save_command = [this](const node::CommandId& id, const state::BatchCommand& command) {
+    return save_command(*disk_, id, command);
+  };
+  const Result<std::vector<node::CommandId>> skipped = read_skip_files(*disk_);
+  RETURN_IF_ERROR(skipped);
+  options.skipped = *skipped;
+  for (const node::CommandId& command : options.skipped) {
+    log_.warning("recovery", {{"note", "command " + command.text() + " is skipped"}});
   }
   Result<std::unique_ptr<os::MappedFile>> file =
       os::MappedFile::open(config_.data + "/crashes", sizeof(node::CrashFile));

@@ -4,6 +4,7 @@ procedures of docs/operations/failures.md get that group running again."""
 import contextlib
 import re
 import resource
+import shlex
 import shutil
 import signal
 import socket
@@ -24,7 +25,7 @@ MEMBERS = 500
 COPIES_MAX = 5_800
 STARTED = " long_command group=1 command=zunionstore "
 ENDED = " long_command_ended group=1 command=zunionstore "
-WARNING = "could lose an acknowledged write"
+REPLAY = "began during a replay"
 
 
 @pytest.fixture
@@ -220,7 +221,9 @@ def test_a_command_that_crashes_at_once_halts_its_group_after_two_crashes(direct
         assert node.process.wait(60) == -signal.SIGABRT
         node.start()
 
-    with Cluster(directory, count=1, settings=ONE_PARTITION) as cluster:
+    # A start reads a whole log segment into memory, which must fit below the limit.
+    settings = {**ONE_PARTITION, "storage.segment_bytes": "1MiB"}
+    with Cluster(directory, count=1, settings=settings) as cluster:
         node = cluster.start().nodes[1]
         with open(f"/proc/{node.process.pid}/status", encoding="ascii") as status:
             limit = int(re.search(r"VmData:\s+(\d+)", status.read())[1]) * 1024 + (24 << 20)
@@ -232,7 +235,7 @@ def test_a_command_that_crashes_at_once_halts_its_group_after_two_crashes(direct
         crash()
         cluster.wait(lambda: "" if not node.running or " halted " in node.log_text() else "it runs")
         assert node.running and "crashed 2 times" in node.log_text()
-        assert WARNING not in node.log_text()
+        assert REPLAY not in node.log_text()
         keep(cluster)
 
 
@@ -310,12 +313,23 @@ def test_a_halted_group_says_so_and_runs_again_without_the_command(three):
     both = re.compile("group 1 is halted on this node.*Start the missing nodes", re.S)
     three.wait(lambda: "" if both.search(cluster_status(nodes[0])) else "it gives no advice", 30)
     assert nodes[0].stop() == 0
+    (nodes[0].data / f"skip-{number}").touch()
+    nodes[0].start()
+    assert nodes[0].process.wait(60) != 0
+    assert "write the line accept-loss into the file" in nodes[0].log_text()
     for node in nodes:
-        (node.data / f"skip-{number}").touch()
+        saved = node.data / f"command-{number}.txt"
+        assert saved.name in node.log_text()
+        saved.unlink()  # the node must save the command again when it skips it
+        (node.data / f"skip-{number}").write_text("accept-loss\n")
         node.start()
     three.wait_healthy()
     client = client_of(nodes[0])
     assert client.get("before") == b"kept" and not client.exists("union")
+    # The saved command is enough to repeat the write.
+    *comments, line = (nodes[0].data / f"command-{number}.txt").read_bytes().splitlines()
+    assert comments == [b"# zunionstore", b"# keyspace id 0, database 0"]
+    assert client.execute_command(*shlex.split(line.decode())) == MEMBERS
     # A replica without the file must not meet the command again.
     for node in nodes:
         three.wait(lambda: "" if node.status()["groups"][1]["first"] > int(number.split("-")[1])
@@ -335,7 +349,7 @@ def test_a_restart_retries_the_command(directory, keep):
     with Cluster(directory, count=1, settings=ONE_PARTITION) as cluster:
         node = cluster.start().nodes[1]
         crash_twice(cluster, [node])
-        assert WARNING not in node.log_text()
+        assert REPLAY not in node.log_text()
         length = len(node.log_text())
         restart([node])
         wait_for_line(cluster, node, ENDED, length)
@@ -355,7 +369,7 @@ def test_a_single_halted_replica_forwards_requests_and_can_be_rebuilt(three):
 @pytest.mark.soak
 def test_replicas_that_skip_different_commands_do_not_differ_silently(three):
     node = three.followers()[0]
-    (node.data / f"skip-{crash_twice(three, [node])}").touch()
+    (node.data / f"skip-{crash_twice(three, [node])}").write_text("accept-loss\n")
     restart([node])
     wait_for_line(three, node, " diverged ")
     three.wait_healthy(120)

@@ -145,7 +145,7 @@ void EventWatch::check_leaderless(const StatusUpdate& update) {
       const auto dead = group.voters.size() - static_cast<size_t>(std::count_if(
                                                   group.voters.begin(), group.voters.end(), alive));
       const std::string all = count_of(group.voters.size(), "replica", "replicas");
-      detail = dead == 0 ? "All " + all + " respond, but some may have lost their data"
+      detail = dead == 0 ? "All " + all + " respond, but some may be halted or have lost data"
                          : std::to_string(dead) + " of " + all + " do not respond";
     }
   }

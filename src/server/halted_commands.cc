@@ -1,0 +1,142 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "server/halted_commands.h"
+
+#include <array>
+#include <memory>
+#include <optional>
+#include <sstream>
+#include <string_view>
+
+#include "base/codec.h"
+#include "resp/diagnostics.h"
+#include "server/kv_work.h"
+#include "server/long_commands.h"
+
+namespace quorate::server {
+namespace {
+
+constexpr std::string_view kSkipPrefix = "skip-";
+constexpr std::string_view kSkipConsent = "accept-loss";
+
+Result<node::CommandId> read_skip_file(env::Disk& disk, const std::string& name) {
+  const std::string text = name.substr(kSkipPrefix.size());
+  uint32_t group = 0;
+  uint64_t index = 0;
+  uint32_t position = 0;
+  char dash = 0;
+  std::istringstream(text) >> group >> dash >> index >> dash >> position;
+  const node::CommandId command{GroupId(group), Index(index), position};
+  if (command.text() != text) {
+    return Status(Code::kInvalidArgument, "cannot parse the file name " + name +
+                                              " in the data directory; the name must have the "
+                                              "form skip-GROUP-INDEX-POSITION");
+  }
+  const Result<std::unique_ptr<env::File>> file = disk.open(name, env::OpenMode::kRead);
+  RETURN_IF_ERROR(file);
+  std::array<char, 2 * kSkipConsent.size()> buffer = {};
+  const Result<size_t> size = (*file)->read(0, buffer);
+  RETURN_IF_ERROR(size);
+  const std::string_view content(buffer.data(), *size);
+  if (content.substr(0, content.find('\n')) != kSkipConsent) {
+    return Status(Code::kInvalidArgument,
+                  "the file " + name +
+                      " in the data directory would discard a write that may have been "
+                      "acknowledged; to confirm this, write the line accept-loss into the file, "
+                      "or else delete the file");
+  }
+  return command;
+}
+
+// Writes text to a file in small pieces, because the node may have crashed for lack of memory.
+class CommandFile {
+ public:
+  explicit CommandFile(env::File& file) : file_(file) {}
+
+  void add_text(std::string_view text) {
+    text_.append(text);
+    if (text_.size() >= kPieceBytes) {
+      flush();
+    }
+  }
+  // Quotes the bytes as MONITOR does, which redis-cli also accepts as input.
+  void add_quoted(std::string_view bytes) {
+    add_text("\"");
+    for (size_t at = 0; at < bytes.size(); at += kPieceBytes) {
+      std::string escaped;
+      resp::append_escaped(bytes.substr(at, kPieceBytes), escaped);
+      add_text(escaped);
+    }
+    add_text("\"");
+  }
+  // Adds one line for each command that redis::append_command() has encoded.
+  void add_redis_commands(std::string_view encoded) {
+    for (Reader reader(encoded); reader.ok() && reader.left() > 0;) {
+      for (uint64_t left = reader.varint(); reader.ok() && left > 0; --left) {
+        add_quoted(reader.bytes());
+        add_text(left > 1 ? " " : "\n");
+      }
+    }
+  }
+  [[nodiscard]] Status finish() {
+    flush();
+    RETURN_IF_ERROR(first_error_);
+    RETURN_IF_ERROR(file_.truncate(offset_));
+    return file_.sync_now();
+  }
+
+ private:
+  static constexpr size_t kPieceBytes = 64 * 1024;
+
+  void flush() {
+    if (first_error_.ok() && !text_.empty()) {
+      first_error_ = file_.write_now(offset_, text_);
+    }
+    offset_ += text_.size();
+    text_.clear();
+  }
+
+  env::File& file_;
+  std::string text_;
+  uint64_t offset_ = 0;
+  Status first_error_;
+};
+
+}  // namespace
+
+Result<std::vector<node::CommandId>> read_skip_files(env::Disk& disk) {
+  const Result<std::vector<std::string>> names = disk.list("");
+  RETURN_IF_ERROR(names);
+  std::vector<node::CommandId> commands;
+  for (const std::string& name : *names) {
+    if (name.starts_with(kSkipPrefix)) {
+      const Result<node::CommandId> command = read_skip_file(disk, name);
+      RETURN_IF_ERROR(command);
+      commands.push_back(*command);
+    }
+  }
+  return commands;
+}
+
+Result<std::string> save_command(env::Disk& disk, const node::CommandId& id,
+                                 const state::BatchCommand& command) {
+  const std::string name = "command-" + id.text() + ".txt";
+  const Result<std::unique_ptr<env::File>> file = disk.open(name, env::OpenMode::kCreate);
+  RETURN_IF_ERROR(file);
+  CommandFile out(**file);
+  out.add_text("# " + name_of_command(command) + "\n");
+  if (const std::optional<RedisCommands> run = redis_commands_in(command)) {
+    out.add_text("# keyspace id " + std::to_string(run->keyspace) + ", database " +
+                 std::to_string(run->db) + "\n");
+    out.add_redis_commands(run->encoded);
+    out.add_text(run->otherwise.empty() ? "" : "# or, if the conditions of KV.TXN are false:\n");
+    out.add_redis_commands(run->otherwise);
+  } else {
+    out.add_quoted(command.body);
+    out.add_text("\n");
+  }
+  RETURN_IF_ERROR(out.finish());
+  RETURN_IF_ERROR(disk.sync_directory(""));
+  return name;
+}
+
+}  // namespace quorate::server
