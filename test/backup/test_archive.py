@@ -500,3 +500,24 @@ def test_an_archive_without_its_end_mark_restores_only_a_named_moment(source, di
     assert run(source, "backup", "follow", str(tmp_path), "--once").returncode == 1
     catch_up(source, tmp_path)
     assert restored(f"{directory}/newest", tmp_path)["default"] == {"a": ("1", True)}
+
+
+def test_a_lost_end_stays_visible_until_there_is_a_new_base(source, directory, tmp_path):
+    run(source, "kv", "put", "a", "1")
+    catch_up(source, tmp_path)
+    (tmp_path / "archived").unlink()
+    # Directories with the temporary names of the next base backups make the archiver fail after it
+    # has written a new file `archived`, as if it had been killed during the base backup.
+    obstacles = [tmp_path / f"base-{number:08}.qb.part" / "obstacle" for number in range(2, 20)]
+    for obstacle in obstacles:
+        obstacle.mkdir(parents=True)
+    failed = run(source, "backup", "follow", str(tmp_path), "--once")
+    assert failed.returncode != 0 and b"base-" in failed.stderr, failed
+    assert (tmp_path / "archived").exists() and len(list(tmp_path.glob("base-*.qb"))) == 1
+    for words in ["backup", "verify"], ["restore", "--force"]:
+        refused = run(source, *words, str(tmp_path))
+        assert refused.returncode == 1 and b"has a gap" in refused.stderr, refused
+    for obstacle in obstacles:
+        os.removedirs(obstacle)
+    catch_up(source, tmp_path)
+    assert restored(f"{directory}/newest", tmp_path)["default"] == {"a": ("1", True)}

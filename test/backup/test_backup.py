@@ -544,6 +544,13 @@ def test_a_slow_restore_shows_its_progress(source):
         assert b"reading the backup: 2.0 MB\n" in restore.communicate()[1]
 
 
+def test_a_misspelt_command_is_not_the_name_of_a_backup(source, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    done = run(source, "backup", "verfy")
+    assert done.returncode == 2 and b"did you mean verify?" in done.stderr, done
+    assert os.listdir() == []
+
+
 def test_a_restore_that_meets_the_memory_limit_leaves_no_temporary_key(directory, tmp_path):
     path = str(tmp_path / "all.qb")
     with Cluster(directory, count=1, settings={"cluster.partitions": 1}) as cluster:
