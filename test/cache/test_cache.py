@@ -68,6 +68,8 @@ def test_a_stock_redis_client_knows_the_verbs(shared):
             assert client.execute_command("CACHE.PUT", "default", "r", "1") == b"OK"
             assert client.execute_command("CACHE.GET", "default", "r") == b"1"
             assert client.execute_command("CACHE.GET", "default", "none") is None
+            with pytest.raises(redis.ResponseError, match="there is no keyspace 'nope'"):
+                client.execute_command("CACHE.GET", "nope", "r")
             assert client.execute_command("CACHE.CAS", "default", "r", "2") == 0
             value, version = client.execute_command("CACHE.GET", "default", "r", "VERSION")
             assert (value, client.execute_command("CACHE.CAS", "default", "r", "2", "VERSION",
