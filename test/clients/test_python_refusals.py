@@ -10,9 +10,11 @@ import contextlib
 import inspect
 import pathlib
 import re
+import socket
 import typing
 
 import pytest
+import redis
 import typing_extensions
 
 from cluster import STEADY, Cluster
@@ -31,9 +33,14 @@ REFUSED = (TypeError, ValueError, quorate.InvalidArgument)
 
 
 @pytest.fixture(scope="module")
-def nodes(tmp_path_factory):
+def single(tmp_path_factory):
     with Cluster(tmp_path_factory.mktemp("refusals") / "cluster", count=1, settings=STEADY) as made:
-        yield nodes_of(made.start())
+        yield made.start()
+
+
+@pytest.fixture(scope="module")
+def nodes(single):
+    return nodes_of(single)
 
 
 @pytest.fixture
@@ -179,6 +186,26 @@ def test_a_missing_keyspace_is_not_a_missing_key(nodes, twin, opened, finish):
     for read in reads("nope"):
         with pytest.raises(quorate.NotFound, match="there is no keyspace 'nope'"):
             finish(read("missing"))
+
+
+def test_a_read_of_the_wrong_type_has_a_reason(single, nodes, twin, opened, finish):
+    with redis.Redis(port=single.nodes[1].resp) as client:
+        client.set("string", "1")
+        client.sadd("set", "1")
+    db = opened(twin.Client(nodes))
+    for read, key in (db.get, "set"), (db.elements, "string"):
+        with pytest.raises(quorate.PreconditionFailed) as caught:
+            finish(read(key))
+        assert caught.value.reason == "wrong_type"
+
+
+def test_a_refused_connection_has_a_reason(twin, opened, finish):
+    with socket.socket() as reserved:  # it does not listen, and no server can take its port
+        reserved.bind(("127.0.0.1", 0))
+        db = opened(twin.Client([f"127.0.0.1:{reserved.getsockname()[1]}"], timeout=0.2))
+        with pytest.raises(quorate.Unavailable) as caught:
+            finish(db.put("k", "1"))
+    assert caught.value.reason == "cannot_connect"
 
 
 def test_an_empty_name_is_refused(nodes, twin, opened, finish):
