@@ -183,6 +183,20 @@ TEST(wire_client, what_was_unknown_once_stays_so_though_later_tries_did_nothing)
   EXPECT_EQ(client->set("k", "v").wait().status().code(), Code::kUnknownOutcome);
 }
 
+// The pauses double from 10 ms, so the seventh attempt cannot start before 630 ms. It would have at
+// most half of its pause of 320 ms left, and a timeout would make the outcome unknown.
+TEST(wire_client, a_refused_write_is_not_retried_just_before_its_deadline) {
+  FakeNode node(in_order({"-CLUSTERDOWN no leader\r\n"}));
+  const auto client = client_of(node, {.timeout = Duration::millis(790)});
+  const auto began = std::chrono::steady_clock::now();
+  const Result<bool> set = client->set("k", "v").wait();
+  // If the machine stalls, even an earlier attempt can time out.
+  if (std::chrono::steady_clock::now() - began < std::chrono::milliseconds(700)) {
+    EXPECT_EQ(set.status().code(), Code::kUnavailable);
+  }
+  EXPECT_LE(node.heard().size(), 6u);
+}
+
 TEST(wire_client, nobody_there_is_unavailable_also_for_a_write) {
   std::string address;
   {
