@@ -556,3 +556,19 @@ def test_watchers_share_the_bytes_of_a_large_change(directory):
         assert most_resident(node) - before < 10 * BIG
         for link in links:
             link.close()
+
+
+@pytest.mark.unsanitized
+def test_http_watchers_share_the_bytes_of_a_large_change(directory):
+    with Cluster(directory, count=1) as cluster, contextlib.ExitStack() as stack:
+        node = cluster.start().nodes[1]
+        links = [stack.enter_context(watch_lines(node)) for _ in range(100)]
+        streams = [stack.enter_context(link.makefile("rb")) for link in links]
+        assert all(any(b'"ready"' in line for line in stream) for stream in streams)
+        before = resident(node)
+        assert resp(node, ("SET", "{t}big", "y" * BIG)) == b"+OK\r\n"
+        # Each watcher reads only the start of the event, so the node must keep the rest.
+        for stream in streams:
+            assert any(b"yyyy" in piece for piece in iter(stream.read1, b""))
+        # A copy for each watcher would need 100 * BIG.
+        assert most_resident(node) - before < 30 * BIG
