@@ -192,6 +192,8 @@ TEST(sandbox, whatever_takes_long_can_be_stopped_and_is_undone) {
            "local s = ('1'):rep(1e5) for i = 1, 1e5 do local n = s + 0 end",
            "local t = {('a'):rep(7000):byte(1, -1)} for i = 1, 50 do table.sort(t) end",
            "local t = {('a'):rep(7000):byte(1, -1)} for i = 1, 300 do table.concat(t) end",
+           "local s = ('\\0'):rep(1e4) for i = 1, 100 do local is_less = s < s end",
+           "local s = ('\\0'):rep(1e4) for i = 1, 100 do table.sort({s, s}) end",
            "for i = 1, 200 do table.insert({}, -5e3, 1) end",
            "loadstring('return ' .. ('a and '):rep(1e4) .. 'a')", tree + "cjson.encode(t)",
            tree + "cmsgpack.pack(t)", tree + "return t"}) {
