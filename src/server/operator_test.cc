@@ -8,6 +8,7 @@
 #include "listener/testing.h"
 #include "server/chronicle.h"
 #include "server/hazards.h"
+#include "server/processes.h"
 
 namespace quorate::server {
 namespace {
@@ -75,6 +76,25 @@ TEST(chronicle, logs_each_change_once_and_repeated_failures_now_and_then) {
   EXPECT_EQ(lines,
             "warn  retry work=snapshot failures=1 why=full\n"
             "warn  retry work=snapshot failures=2 why=full\n");
+}
+
+// The directories of a machine's other processes are inside that of its first process.
+TEST(note_removal, says_to_keep_only_the_directory_of_a_first_process) {
+  const auto line_for = [](uint32_t processes, uint32_t node) {
+    const Stamp wall;
+    const listener::StampClock clock(wall);
+    std::string text;
+    const Log log(clock, LogLevel::kInfo, [&text](std::string_view line) { text += line; });
+    Config config;
+    config.processes = processes;
+    config.node = node;
+    config.data = "/dev/null/data";  // no marker file can be written there
+    note_removal(config, log);
+    return text;
+  };
+  EXPECT_NE(line_for(2, 1).find("Keep its directory"), std::string::npos);
+  EXPECT_NE(line_for(2, 1001).find("may be deleted"), std::string::npos);
+  EXPECT_NE(line_for(1, 1).find("may be deleted"), std::string::npos);
 }
 
 }  // namespace

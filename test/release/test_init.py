@@ -151,6 +151,18 @@ def test_a_certificate_for_a_host_with_a_port_is_refused(tmp_path):
     assert done.returncode == 1 and "without a port" in done.stderr
 
 
+def test_a_node_warns_of_a_certificate_from_another_authority(directory, tmp_path):
+    for name in "own", "foreign":
+        assert quorate("certs", "node", "1", "--dir", tmp_path / name).returncode == 0
+    shutil.copy(tmp_path / "own/ca.pem", tmp_path / "foreign")
+    settings = {"tls.directory": str(tmp_path / "foreign")}
+    with Cluster(directory, count=1, settings=settings) as cluster:
+        node = cluster.nodes[1]
+        node.start()
+        warning = f"other nodes refuse the certificate {tmp_path}/foreign/node-1.pem"
+        cluster.wait(lambda: "" if warning in node.log_text() else "no warning")
+
+
 def test_a_node_loads_renewed_certificates_without_a_signal(directory, tmp_path):
     authority, mounted = tmp_path / "authority", tmp_path / "secret"
     names = ("ca.pem", "node-1.pem", "node-1.key")
