@@ -28,6 +28,10 @@ namespace {
 
 constexpr size_t kReadBytes = 256 * 1024;
 constexpr size_t kDigestLetters = 64;
+// The highest value of the file list's field "format" that this worker accepts; a missing field
+// means 1. A release that changes the meaning of the list must write a higher value, so that older
+// workers reject the list instead of misreading it.
+constexpr uint32_t kBundleFormat = 1;
 
 bool is_below(std::string_view path, std::string_view root) {
   return path.size() > root.size() + 1 && path.starts_with(root) && path[root.size()] == '/';
@@ -71,6 +75,13 @@ Result<Bundle> read_bundle(std::string_view text) {
   const json::value value = json::parse(text, error);
   if (error || !value.is_object()) {
     return Status(Code::kInvalidArgument, "the list of files must be a JSON object");
+  }
+  const uint64_t format = cli::get_number(value.get_object(), "format");
+  if (format > kBundleFormat) {
+    return Status(Code::kInvalidArgument, "the file list has format " + std::to_string(format) +
+                                              ", and this worker reads format " +
+                                              std::to_string(kBundleFormat) +
+                                              ": upgrade the worker");
   }
   Bundle bundle;
   bundle.roots = runner::texts_of(runner::array_of(value.get_object(), "roots"));

@@ -31,7 +31,8 @@ struct Bundle {
 };
 
 [[nodiscard]] std::string to_json(const Bundle& bundle);
-// Parses the output of to_json(). Rejects files outside the directories in Bundle::roots.
+// Parses the output of to_json(). Rejects a newer format, and files outside the directories in
+// Bundle::roots.
 [[nodiscard]] Result<Bundle> read_bundle(std::string_view text);
 
 // Returns the SHA-256 of the first `size` bytes in hex, or "" if the file cannot be read.

@@ -11,6 +11,7 @@
 
 #include "base/prng.h"
 #include "programs/runner/child.h"
+#include "programs/worker/bundle.h"
 #include "programs/worker/calls.h"
 #include "programs/worker/file_sender.h"
 #include "programs/worker/live_output.h"
@@ -279,6 +280,14 @@ TEST(rest_of_output, continues_where_the_client_has_stopped) {
       EXPECT_LT(rest.missing, whole.size() > 64'000 ? whole.size() - 32'000 : 1) << from;
     }
   }
+}
+
+TEST(bundle, a_file_list_of_a_newer_format_is_refused) {
+  EXPECT_TRUE(read_bundle(to_json(Bundle())).ok());
+  EXPECT_TRUE(read_bundle(R"({"format": 1, "roots": [], "files": []})").ok());
+  const Result<Bundle> newer = read_bundle(R"({"format": 2, "roots": [], "files": []})");
+  ASSERT_FALSE(newer.ok());
+  EXPECT_NE(newer.status().message().find("upgrade the worker"), std::string::npos);
 }
 
 // Editors and builds may replace files while the project is being listed.
