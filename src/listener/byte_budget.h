@@ -4,9 +4,9 @@
 // that clients have not read yet.
 //
 // Each request has a size limit, but thousands of clients within that limit could still exhaust the
-// memory. So a connection reserves its memory through a ByteShare, and is refused when the budget
-// is used up. A small amount per connection is not counted, so that ordinary requests are served
-// even while others fill the budget. A server thus uses at most
+// memory. So a connection reserves its memory through a ByteShare, and waits or is refused when the
+// budget is used up. A small amount per connection is not counted, so that ordinary requests are
+// served even while others fill the budget. A server thus uses at most
 //   connections_max * kFreeBytes + bytes_max.
 // A request counts once, although the node copies it on its way into the log.
 //

@@ -228,10 +228,11 @@ void Connection::end_requests() {
 void Connection::drop_input() {
   input_begin_ = input_end_ = 0;
   if (!reading_) {
-    input_ = {};
+    std::string().swap(input_);
   }
-  // Requests in flight keep their part of the reservation until the connection is destroyed.
-  if (!owes_answers()) {
+  if (owes_answers()) {
+    (void)hold_input();  // the requests in flight still use memory
+  } else {
     input_share_.drop();
   }
 }

@@ -54,7 +54,7 @@ TEST_F(PipelineTest, commands_in_flight_count_in_the_budget_for_input_even_after
   rig_.peer("gone").say(append_of(100'000));
   rig_.peer("gone").hang_up();
   rig_.peer("broken").say(append_of(100'000) + "*x\r\n");
-  EXPECT_TRUE(rig_.peer("refused").ask(append_of(150'000)).starts_with("-BUSY "));
+  EXPECT_TRUE(rig_.peer("refused").ask(append_of(180'000)).starts_with("-BUSY "));
   EXPECT_EQ(rig_.ask("PING", "small"), "+PONG\r\n");
   groups_.holds = false;
   groups_.release(3);

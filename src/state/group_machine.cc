@@ -217,7 +217,7 @@ Status GroupMachine::apply_some(std::string_view payload, const ApplyContext& st
     }
   }
   if (answer_.capacity() > kAnswerKeptBytesMax) {
-    answer_ = {};
+    std::string().swap(answer_);
   }
   if (!reader.ok()) {
     return Status(Code::kCorrupted, "cannot decode the payload of a log entry");

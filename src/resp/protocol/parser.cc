@@ -330,11 +330,12 @@ size_t Parser::held_bytes() const {
 
 void Parser::shrink() {
   ASSERT(done_, "the parser must not shrink in the middle of a command");
-  if (pieces_.capacity() > kPiecesKept) {
-    pieces_ = {};
-    arguments_ = {};
+  if (std::max(pieces_.capacity(), arguments_.capacity()) > kPiecesKept) {
+    pieces_ = std::vector<Piece>();  // assigning {} would keep the memory
+    arguments_ = std::vector<std::string_view>();
+    words_ = std::vector<std::string>();
   }
-  words_ = {};
+  words_.clear();
 }
 
 }  // namespace quorate::resp

@@ -110,6 +110,22 @@ std::string encoded(const std::vector<std::string>& arguments) {
   return bytes;
 }
 
+TEST(resp_parser, the_memory_for_many_arguments_is_freed_afterwards) {
+  std::string array = "*10000\r\n";
+  std::string line;
+  for (int count = 0; count < 10'000; ++count) {
+    array += "$1\r\na\r\n";
+    line += "a ";
+  }
+  for (const std::string& command : {array, line + "\r\n"}) {
+    Parser parser(Parser::Bounds{});
+    ASSERT_EQ(parser.next(command), Parser::Outcome::kCommand);
+    EXPECT_GT(parser.held_bytes(), 100'000u);
+    parser.shrink();
+    EXPECT_EQ(parser.held_bytes(), 0u);
+  }
+}
+
 TEST(resp_parser, what_is_written_is_read_again_at_every_cut) {
   Prng random(testing::seed(7));
   for (int round = 0; round < 200; ++round) {
