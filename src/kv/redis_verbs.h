@@ -68,8 +68,8 @@ struct Run {
   std::string_view commands = {};  // see redis::append_command()
   redis::Access access = {};
   Growth growth = Growth::kAny;
-  // The client's address and user name, which the leader reports if a script runs for long. They
-  // are only sent if `is_speculative` is true.
+  // The client's address and user name, which the leader reports if a script runs for long. The
+  // leader also shares its time among the users. They are only sent if `is_speculative` is true.
   std::string_view client = {};
   std::string_view user = {};
   // The conditions of an atomic Run. If a watched key has changed or a compare is false, the group

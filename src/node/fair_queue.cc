@@ -8,14 +8,15 @@ namespace {
 
 // The number of flows that are remembered. A forgotten flow gets one turn too early.
 constexpr size_t kFlowsMax = 256;
+// The flow to which the time of all fast scripts is charged.
+constexpr uint32_t kFastScripts = 0;
 
 }  // namespace
 
 void FairQueue::charge(Sender sender, Duration time) {
   users_.charge(sender.user, time);
-  if (time >= kSlowScript) {
-    scripts_.charge(sender.script, time);
-  }
+  // Fast scripts must advance the clock too, or a script that was slow once would stay behind them.
+  scripts_.charge(time >= kSlowScript ? sender.script : kFastScripts, time);
 }
 
 void FairQueue::Flows::charge(uint32_t flow, Duration time) {

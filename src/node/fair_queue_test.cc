@@ -35,6 +35,10 @@ TEST(fair_queue, a_slow_script_goes_behind_the_other_scripts_of_its_user) {
   queue.charge(kAda, FairQueue::kSlowScript);
   EXPECT_LT(queue.rank_of(kBob), queue.rank_of(kAdasOtherScript));
   EXPECT_LT(queue.rank_of(kAdasOtherScript), queue.rank_of(kAda));
+  for (int millis = 0; millis <= FairQueue::kSlowScript.millis(); ++millis) {
+    queue.charge(kAdasOtherScript, Duration::millis(1));
+  }
+  EXPECT_EQ(queue.rank_of(kAda), queue.rank_of(kAdasOtherScript)) << "it must not starve";
 }
 
 TEST(fair_queue, the_flows_that_are_least_ahead_are_forgotten_first) {

@@ -126,36 +126,28 @@ void Proposals::charge_next(std::span<const Duration> times) {
   }
 }
 
-// The batches are split in the order in which they will run, so that the limit on copying affects
-// only the later ones. A batch that remains mixed has the lowest rank of its commands.
-void Proposals::reorder() {
+// A batch that remains mixed has the lowest rank of its commands, so the commands that are not
+// speculative keep their order.
+bool Proposals::reorder() {
   if (!open_.empty()) {
     full_.push_back(close_batch());
   }
-  using Place = std::pair<Rank, size_t>;  // the rank, and the previous position in full_
-  std::map<Place, bool> is_mixed;
-  for (size_t position = 0; position < full_.size(); ++position) {
-    const auto [lowest, highest] = ranks_of(full_[position]);
-    is_mixed[{lowest, position}] = lowest != highest;
-  }
-  std::map<Place, Batch> sorted;
+  std::multimap<Rank, Batch> sorted;  // equal ranks stay in the order of insertion
   size_t split_bytes = 0;
-  for (const auto& [place, needs_split] : is_mixed) {
-    Batch& batch = full_[place.second];
-    if (!needs_split || (split_bytes += batch.payload.size()) > kSplitBytesMax) {
-      sorted[place] = std::move(batch);
+  for (Batch& batch : std::exchange(full_, {})) {
+    const auto [lowest, highest] = ranks_of(batch);
+    if (lowest == highest || (split_bytes += batch.payload.size()) > kSplitBytesMax) {
+      sorted.emplace(lowest, std::move(batch));
       continue;
     }
     const auto by_rank = [this](size_t, const Pending& pending) { return rank_of(pending); };
-    for (auto& [rank, part] : partition<Rank>(std::move(batch), by_rank)) {
-      sorted[{rank, place.second}] = std::move(part);
-    }
+    sorted.merge(partition<Rank>(std::move(batch), by_rank));
   }
-  full_.clear();
-  for (auto& [place, batch] : sorted) {
+  for (auto& [rank, batch] : sorted) {
     full_.push_back(std::move(batch));
   }
   ++batches_taken_;
+  return split_bytes <= kSplitBytesMax;
 }
 
 Proposals::Rank Proposals::rank_of(const Pending& pending) const {

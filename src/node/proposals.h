@@ -71,8 +71,9 @@ class Proposals {
   void charge_next(std::span<const Duration> times);
   // Moves the waiting speculative commands behind the other waiting commands, and sorts them by
   // their senders' ranks (fair_queue.h). Those senders never rely on the order. The other commands
-  // keep theirs. REQUIRES: no batch is being executed.
-  void reorder();
+  // keep theirs. One call copies a limited number of bytes, and returns false if another call is
+  // needed. REQUIRES: no batch is being executed.
+  [[nodiscard]] bool reorder();
   // Removes the oldest batch and returns its payload. The caller must then call proposed() or
   // refused(). Before logging the payload, the caller may replace its scripts by the changes that
   // they made when the leader executed them speculatively. If another leader later overwrites the

@@ -80,19 +80,22 @@ TEST_F(ProposalsTest, after_a_slow_script_writes_go_first_and_that_script_goes_l
   add("2");
   add("p", 1000, Sender{.user = 3, .script = 4});
   proposals.charge_next({{Duration::seconds(5)}});
-  proposals.reorder();
+  EXPECT_TRUE(proposals.reorder());
   EXPECT_EQ(propose_all(), "1 2 op u s t ");
 }
 
 TEST_F(ProposalsTest, a_backlog_of_large_scripts_does_not_hide_another_users_script) {
   const std::string large(limits::kRequestBytesMax / 3, 'x');
-  for (uint32_t count = 0; count < 10; ++count) {
-    add("s" + large, 1000, Sender{.user = 1, .script = count % 2});
+  for (int count = 0; count < 10; ++count) {
+    add("s" + large, 1000, Sender{.user = 1, .script = 1});
+    add(std::to_string(count));
   }
   add("o", 1000, Sender{.user = 2, .script = 3});
   proposals.charge_next({{Duration::seconds(5)}});
-  proposals.reorder();
-  EXPECT_TRUE(propose_all().starts_with("o "));
+  EXPECT_FALSE(proposals.reorder());
+  EXPECT_FALSE(proposals.reorder());
+  EXPECT_TRUE(proposals.reorder());
+  EXPECT_EQ(propose_all(), "01 23 45 67 89 o ss ss ss ss ss ");
 }
 
 // Otherwise a backlog of large commands that waited for a leader would be rejected as a whole.

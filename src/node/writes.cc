@@ -81,11 +81,13 @@ bool Writes::propose_next(const Expiry& expiry, Instant now) {
   if (check_throttle(now)) {
     return false;
   }
-  // The scripts are overtaken only once for each slow one, so they cannot starve either.
+  // Commands are reordered only after a slow script, so ordinary writes cannot starve the scripts.
   if (was_speculation_slow_ && speculation_ == nullptr) {
-    was_speculation_slow_ = false;
-    proposals_.reorder();
+    was_speculation_slow_ = !proposals_.reorder();
     drop_speculation();  // the cache gate may have prepared the previous batch
+    if (was_speculation_slow_) {
+      return false;  // the group is dirty, and continues after the event loop has run
+    }
   }
   if (may_begin_speculation(expiry)) {
     const state::ApplyContext apply_context{state_.leader_time(now),

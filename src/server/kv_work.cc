@@ -225,7 +225,8 @@ std::optional<RedisCommands> redis_commands_in(const state::BatchCommand& comman
 }
 
 // A script is identified by the first argument of the request's first speculative command, which is
-// its source, its SHA1 or the name of its function. A slow read has no such command.
+// its source, its SHA1 or the name of its function. For a geo command, it is the key. Slow reads
+// and transactions with WATCH have no such command, and count as one script.
 node::Sender sender_of(const state::BatchCommand& command) {
   const std::optional<kv::Run> run = redis_run_in(command);
   if (!run.has_value()) {

@@ -821,13 +821,14 @@ void read_by_commands(kv::Api& api, GroupId group, const kv::Run& run,
                       const kv::ReadOptions& options, verb::DoneOf<kv::Run> done) {
   api.run_query(group, run, options,
                 [&api, group, speculative = run, commands = std::string(run.commands),
-                 timeout = options.timeout, done = std::move(done)](
+                 user = std::string(run.user), timeout = options.timeout, done = std::move(done)](
                     const Result<kv::Ran>& ran, const state::Origin& origin) mutable {
                   if (!ran.ok() || !ran->sizes.empty()) {
                     return done(ran, origin);
                   }
                   speculative.is_speculative = true;
                   speculative.commands = commands;
+                  speculative.user = user;
                   api.run(group, speculative, {.timeout = timeout}, std::move(done));
                 });
 }
@@ -862,13 +863,16 @@ struct Browsing {
   kv::ReadOptions options;
   kv::Item item;
   kv::Paging paging;
+  std::string user;
 
   void ask() const {
     const kv::Strings words = paging.command();
     std::string command;
     redis::append_command(std::vector<std::string_view>(words.begin(), words.end()), command);
+    kv::Run run = run_in(keyspace, command);
+    run.user = user;
     read_by_commands(
-        api, api.group_of(keyspace, paging.key), run_in(keyspace, command), options,
+        api, api.group_of(keyspace, paging.key), run, options,
         [self = *this](const Result<kv::Ran>& ran, const state::Origin& origin) mutable {
           if (ran.ok()) {
             self.handle_replies(ran->replies, origin);
@@ -1128,7 +1132,8 @@ Status KvRows::browse(const Asked& asked, const kv::Item& item, const Responder&
                       ? "'limit' must be at least 1"
                       : "'cursor' must be the value of 'next' from an earlier page of this key");
   }
-  Browsing{api_, clock_, responder, asked.keyspace, options, item, paging}.ask();
+  const std::string user(request.caller == nullptr ? std::string_view() : request.caller->name());
+  Browsing{api_, clock_, responder, asked.keyspace, options, item, paging, user}.ask();
   return Status::success();
 }
 
