@@ -41,7 +41,8 @@ void Speculation::run(state::Yielder* yielder) {
   entry_ = Buffer::adopt(writer_.build());
   is_over_ = true;
   ++counters_.speculations;
-  counters_.speculation_micros += static_cast<uint64_t>((clock_.now() - begun_).micros());
+  duration_ = clock_.now() - begun_;
+  counters_.speculation_micros += static_cast<uint64_t>(duration_.micros());
 }
 
 Speculation::Extent Speculation::extent() const {

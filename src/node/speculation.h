@@ -70,6 +70,7 @@ class Speculation final : public state::LongWork, private state::Yielder {
   [[nodiscard]] std::vector<std::string> take_answers() { return std::move(answers_); }
   [[nodiscard]] const Buffer& entry() const { return entry_; }
   [[nodiscard]] size_t entry_commands() const { return entry_commands_; }
+  [[nodiscard]] Duration duration() const { return duration_; }
   // How long each speculative command has run, by its position in the batch. It ends with the last
   // one that has run.
   [[nodiscard]] const std::vector<Duration>& times() const { return times_; }
@@ -96,6 +97,7 @@ class Speculation final : public state::LongWork, private state::Yielder {
   Counters& counters_;
   state::Yielder* pauses_ = nullptr;
   Instant begun_;
+  Duration duration_;
   state::BatchCommand command_;
   Instant command_ends_ = Instant::never();  // never() if no speculative command runs
   bool is_stopped_ = false;                  // the running command must abort

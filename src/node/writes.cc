@@ -255,7 +255,8 @@ void Writes::leave_round() {
 bool Writes::may_begin_speculation(const Expiry& expiry) const {
   return proposals_.next_is_speculative() && speculation_ == nullptr && log_.leads() &&
          !is_throttled_ && !log_.raft().transferring() && state_.is_whole() &&
-         expiry.command().empty() && state_.applied() == log_.raft().last_index();
+         expiry.command().empty() && state_.applied() == log_.raft().last_index() &&
+         (context_.now >= reads_first_until_ || !queries_.has_granted());
 }
 
 void Writes::advance_speculation() {
@@ -289,6 +290,7 @@ void Writes::advance_speculation() {
 void Writes::answer_speculative() {
   if (was_speculation_slow_) {
     proposals_.charge_next(speculation_->times());
+    reads_first_until_ = context_.clock.now() + speculation_->duration();
   }
   std::vector<std::string> answers = speculation_->take_answers();
   proposals_.cut_next(answers.size() + speculation_->entry_commands());

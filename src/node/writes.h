@@ -127,6 +127,8 @@ class Writes final : private state::AnswerSink {
   bool due_went_first_ = false;  // an expiry command was proposed since the last speculation
   bool is_throttled_ = false;
   bool was_speculation_slow_ = false;  // the waiting commands must be reordered
+  // After a slow speculative execution, the waiting reads may take as long before the next begins.
+  Instant reads_first_until_;
   // The state of the write rate limiter. Each proposed batch advances this time by its size divided
   // by the rate, and batches wait while it is too far in the future.
   Instant paid_at_;

@@ -602,10 +602,14 @@ Taken txn(Client& client, Arguments arguments) {
     return client.refuse(error);
   }
   const kv::Run run = words->run();
+  // A transaction that only reads stays out of the log, or a reader could occupy every replica.
+  const bool writes = std::ranges::any_of(words->steps(), [](const TxnWords::Step& step) {
+    return (step.command->flags & (kWrite | kMayReplicate | kRunsLua)) != 0;
+  });
   client.start(route.group,
                {.commands = std::string(run.commands),
                 .slot = route.slot,
-                .writes = true,
+                .writes = writes,
                 .has_speculative = run.is_speculative,
                 .run = run},
                [&client, ticket = *client.begin_exclusive(), words](const Status& status,

@@ -195,6 +195,40 @@ def test_a_script_overtakes_the_queued_endless_scripts(directory, tmp_path, keep
         keep(cluster)
 
 
+def test_a_transaction_that_only_reads_stays_out_of_the_log(three):
+    leader = three.leader()
+    client = client_of(three.followers()[0])
+    client.zadd("z", {f"member-{number}": number for number in range(20_000)})
+    last = leader.status()["groups"][1]["last"]
+    for read, expected in ("2 zcard z", 20_000), ("4 zintercard 2 z z", 20_000):
+        held, _, replies = client.execute_command(f"KV.TXN IF z EXISTS THEN {read}")
+        assert held and replies == [expected]
+    assert leader.status()["groups"][1]["last"] == last
+
+
+def test_a_read_does_not_wait_for_all_slow_reads_of_other_clients(directory, keep):
+    """Each slow read is first attempted as a query, and so waits in the same queue as a GET."""
+    count = 60
+    with Cluster(directory, count=1, settings=ONE_PARTITION) as cluster:
+        node = cluster.start().nodes[1]
+        client = client_of(node)
+        client.zadd("z", {f"member-{number}": number for number in range(20_000)})
+
+        def slow_reads():
+            return int(re.search(r"^quorate_node_trials_total (\d+)", metrics_of(node), re.M)[1])
+
+        with contextlib.ExitStack() as stack:
+            stack.enter_context(sent(node, b'EVAL_RO "while true do end" 0\r\n'))
+            wait_for_line(cluster, node, " long_command ")
+            before = slow_reads()
+            for _ in range(count):
+                stack.enter_context(sent(node, b"ZINTERCARD 200" + b" z" * 200 + b"\r\n"))
+            time.sleep(0.2)
+            assert client.zcard("z") == 20_000
+            assert slow_reads() - before <= 3
+        keep(cluster)
+
+
 def test_a_node_is_not_ready_after_a_write_has_timed_out(directory, keep):
     with Cluster(directory, count=1, settings=ONE_PARTITION) as cluster:
         node = cluster.start().nodes[1]
