@@ -377,9 +377,15 @@ redis::Outcome RedisPart::step(redis::Session& session, redis::Reply& reply) {
 // Only the leader runs a script, and it logs the script's writes and answer. Each replica calls
 // this function to apply those writes and return that answer. The writes are only valid for the
 // state and the timestamp that the leader used, so they are refused if either differs.
+//
+// If the operator has skipped a command, the state differs for all scripts that follow it in the
+// log. Their clients may have been answered, so their writes are applied regardless. That ends with
+// the first script whose digest matches, because it has run after the skip.
 Answer RedisPart::replay(const Run& effects, const ApplyContext& context) {
+  RedisStore settings(*this, KeyspaceId(), context.at);
+  const bool is_after_skip = !redis::setting_of(settings, redis::kSkipSetting).empty();
   const bool is_same = effects.digest == keys_.digest() && effects.at == context.at;
-  if (!is_same) {
+  if (!is_same && !(is_after_skip && keys_.spaces().check_lives(effects.keyspace).ok())) {
     return Status(Code::kUnavailable,
                   "the data changed after the command was executed speculatively; try again");
   }
@@ -391,6 +397,13 @@ Answer RedisPart::replay(const Run& effects, const ApplyContext& context) {
                          .level = effects.level,
                          .yielder = context.yielder};
   run_quietly(session, effects.commands);
+  if (is_after_skip && is_same) {
+    redis::Session own{
+        .view = settings, .store = &settings, .access = effects.access, .now = context.at};
+    std::string erase;
+    redis::append_command(std::array<std::string_view, 3>{"_set", redis::kSkipSetting, ""}, erase);
+    run_quietly(own, erase);
+  }
   return kv::decode_answer(effects.answer);
 }
 

@@ -41,6 +41,33 @@ state::BatchCommand command_at(const raft::Entry& entry, uint32_t position) {
   return {};
 }
 
+// Saves the commands of an entry that fail after an earlier command was skipped. A condition on a
+// revision, for example, may have been true when the entry was first applied and acknowledged.
+class FailureSaver final : public state::AnswerSink {
+ public:
+  FailureSaver(const Options& options, GroupId group, const raft::Entry& entry,
+               state::ServiceId service)
+      : options_(options), group_(group), entry_(entry), service_(service) {}
+
+  void on_answer(size_t ordinal, const Status&, std::string_view answer) override {
+    while (read_ <= ordinal && reader_.next(command_)) {
+      ++read_;
+    }
+    if (command_.service == service_ && options_.has_failed(service_, answer)) {
+      (void)options_.save_command({group_, entry_.index, static_cast<uint32_t>(ordinal)}, command_);
+    }
+  }
+
+ private:
+  const Options& options_;
+  const GroupId group_;
+  const raft::Entry& entry_;
+  const state::ServiceId service_;
+  state::BatchReader reader_{entry_.payload.view()};
+  state::BatchCommand command_;
+  size_t read_ = 0;  // the number of commands that reader_ has returned
+};
+
 }  // namespace
 
 Group::Group(GroupId id, uint64_t birth, const raft::Options& options, ReplicaState state,
@@ -514,22 +541,36 @@ bool Group::apply_entry(const raft::Entry& entry) {
 // they succeeded.
 Status Group::apply_watched(const raft::Entry& entry, state::AnswerSink* proposers) {
   while (!state_.is_occupied() && guard_.skips(entry.index, state_.next_command())) {
-    const Result<std::string> saved = context_.options.save_command(
-        {id(), entry.index, state_.next_command()}, command_at(entry, state_.next_command()));
-    if (!saved.ok()) {
-      return Status(saved.status().code(),
-                    "cannot save a copy of the command that is to be "
-                    "skipped: " +
-                        saved.status().message());
-    }
-    state_.skip_command();
-    taker_.request();  // so that a new replica gets a snapshot and never sees this entry
+    RETURN_IF_ERROR(skip_command(entry));
+  }
+  std::optional<FailureSaver> saver;
+  if (skipped_service_.has_value() && proposers == nullptr) {
+    proposers = &saver.emplace(context_.options, id(), entry, *skipped_service_);
   }
   guard_.record(entry.index, state_.next_command());
   state_.slices().set_stepping(guard_.must_step(entry.index));
   const Status status = state_.apply(entry, proposers);
   state_.slices().set_stepping(false);
   return status;
+}
+
+Status Group::skip_command(const raft::Entry& entry) {
+  const state::BatchCommand command = command_at(entry, state_.next_command());
+  const Result<std::string> saved =
+      context_.options.save_command({id(), entry.index, state_.next_command()}, command);
+  if (!saved.ok()) {
+    return saved.status().saying("cannot save the command before skipping it: " +
+                                 saved.status().message());
+  }
+  if (const std::string body = context_.options.replacement_of(command); !body.empty()) {
+    state::BatchWriter batch;
+    batch.add({.service = command.service, .body = body});
+    RETURN_IF_ERROR(state_.machine().apply(batch.build(), {state_.stamp(), entry.index}, nullptr));
+  }
+  skipped_service_ = command.service;
+  state_.skip_command();
+  taker_.request();  // so that a new replica gets a snapshot and never sees this entry
+  return Status::success();
 }
 
 void Group::halt_after_crashes(const raft::Entry& entry) {

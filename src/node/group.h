@@ -252,6 +252,7 @@ class Group final : public Ticked, private SnapshotInstaller::Owner {
   [[nodiscard]] bool apply(Instant now);
   [[nodiscard]] bool apply_entry(const raft::Entry& entry);
   [[nodiscard]] Status apply_watched(const raft::Entry& entry, state::AnswerSink* proposers);
+  [[nodiscard]] Status skip_command(const raft::Entry& entry);
   void halt_after_crashes(const raft::Entry& entry);
   void compare_state();
   void stop_work() override;
@@ -268,6 +269,7 @@ class Group final : public Ticked, private SnapshotInstaller::Owner {
   GroupLog log_;
   GroupState state_;
   CrashGuard guard_;
+  std::optional<state::ServiceId> skipped_service_;  // set once this process has skipped a command
   const std::unique_ptr<CacheGate> gate_;
   Expiry expiry_;
   Queries queries_;

@@ -154,10 +154,18 @@ struct Options {
   // Committed commands that the operator has chosen to skip, because they crash the node. All
   // replicas of a group must skip the same commands.
   std::vector<CommandId> skipped;
+  Stamp skipped_at;  // when the operator made the latest of these choices
+  // Returns a command of the same service that is applied in place of a skipped one, or an empty
+  // string if none is needed.
+  std::string (*replacement_of)(const state::BatchCommand& skipped) =
+      [](const state::BatchCommand&) { return std::string(); };
+  // Tells whether an answer means that a command was refused, or that its condition was false.
+  bool (*has_failed)(state::ServiceId service, std::string_view answer) =
+      [](state::ServiceId, std::string_view) { return false; };
   // Names a command in messages for the operator. May be null.
   std::string (*name_of_command)(const state::BatchCommand& command) = nullptr;
-  // Durably saves a command that has halted its group or is about to be skipped, and returns the
-  // name of the file. A command is not skipped unless this succeeds.
+  // Durably saves a command that has halted its group, is about to be skipped, or has failed after
+  // a skipped one. Returns the name of the file. A command is not skipped unless this succeeds.
   using Save = std::function<Result<std::string>(const CommandId&, const state::BatchCommand&)>;
   Save save_command = [](const CommandId&, const state::BatchCommand&) { return std::string(); };
   // Reports the progress of startup while Node::open() blocks. `step` is a string literal that

@@ -29,6 +29,9 @@ enum class Subscription : char { kChannel = 'c', kPattern = 'p', kShard = 's' };
 inline constexpr std::string_view kNotifySetting = "notify-keyspace-events";
 inline constexpr std::string_view kPopsSetting = "pops";
 inline constexpr std::string_view kPolicySetting = "maxmemory-policy";
+// An internal setting of keyspace 0. It exists from a command that the operator has skipped until
+// the first script that has run after the skip (see kv::RedisPart::replay()).
+inline constexpr std::string_view kSkipSetting = "_skipped";
 // Returns the value of a setting, or an empty string if it was never set.
 [[nodiscard]] std::string_view setting_of(const View& view, std::string_view name);
 

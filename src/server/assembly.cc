@@ -228,14 +228,20 @@ bool Assembly::is_in_other_zone(NodeId peer) const {
 
 Status Assembly::prepare_crash_guard(node::Options& options) {
   options.name_of_command = name_of_command;
+  options.replacement_of = replacement_of;
+  options.has_failed = has_failed;
   options.save_command = [this](const node::CommandId& id, const state::BatchCommand& command) {
-    return save_command(*disk_, id, command);
+    const Result<std::string> saved = save_command(*disk_, id, command);
+    log_.warning("recovery", {{"note", saved.ok() ? "saved a command in " + *saved
+                                                  : "cannot save the command " + id.text()}});
+    return saved;
   };
   const Result<std::vector<node::CommandId>> skipped = read_skip_files(*disk_);
   RETURN_IF_ERROR(skipped);
   options.skipped = *skipped;
   for (const node::CommandId& command : options.skipped) {
     log_.warning("recovery", {{"note", "command " + command.text() + " is skipped"}});
+    options.skipped_at = std::max(options.skipped_at, time_of_skip_file(config_.data, command));
   }
   Result<std::unique_ptr<os::MappedFile>> file =
       os::MappedFile::open(config_.data + "/crashes", sizeof(node::CrashFile));

@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "server/halted_commands.h"
 
+#include <sys/stat.h>
+
 #include <array>
 #include <memory>
 #include <optional>
@@ -115,6 +117,14 @@ Result<std::vector<node::CommandId>> read_skip_files(env::Disk& disk) {
     }
   }
   return commands;
+}
+
+Stamp time_of_skip_file(const std::string& directory, const node::CommandId& command) {
+  const std::string path = directory + "/" + std::string(kSkipPrefix) + command.text();
+  struct stat file {};
+  return ::stat(path.c_str(), &file) == 0
+             ? Stamp::from_millis(file.st_mtim.tv_sec * 1'000 + file.st_mtim.tv_nsec / 1'000'000)
+             : Stamp();
 }
 
 Result<std::string> save_command(env::Disk& disk, const node::CommandId& id,

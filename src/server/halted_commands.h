@@ -5,7 +5,8 @@
 //   skip-G-I-P          written by the operator: the node must skip the command
 //
 // No node can know that none of the others has acknowledged the command. So the operator must
-// always accept the loss explicitly, and the node keeps a copy of every command that it skips.
+// always accept the loss explicitly, and the node keeps a copy of every command that it skips, and
+// of the later ones that then fail.
 #pragma once
 
 #include <string>
@@ -20,6 +21,9 @@ namespace quorate::server {
 
 // Returns the commands that the operator wants skipped, or an error if a skip file is invalid.
 [[nodiscard]] Result<std::vector<node::CommandId>> read_skip_files(env::Disk& disk);
+
+// Returns when the operator wrote the command's skip file in the data directory `directory`.
+[[nodiscard]] Stamp time_of_skip_file(const std::string& directory, const node::CommandId& command);
 
 // The implementation of node::Options::save_command. It blocks until the file is durable.
 [[nodiscard]] Result<std::string> save_command(env::Disk& disk, const node::CommandId& id,

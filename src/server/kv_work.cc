@@ -2,6 +2,7 @@
 #include "server/kv_work.h"
 
 #include <algorithm>
+#include <array>
 #include <variant>
 #include <vector>
 
@@ -11,6 +12,7 @@
 #include "kv/state.h"
 #include "node/pacer.h"
 #include "redis/command.h"
+#include "redis/messages.h"
 #include "state/decimal.h"
 #include "state/routing.h"
 #include "verb/bytes.h"
@@ -222,6 +224,27 @@ std::optional<RedisCommands> redis_commands_in(const state::BatchCommand& comman
                        .db = run->db,
                        .client = run->client,
                        .user = run->user};
+}
+
+// The replacement keeps the writes of the scripts that follow; see kv::RedisPart::replay().
+std::string replacement_of(const state::BatchCommand& skipped) {
+  std::string body;
+  if (skipped.service == state::ServiceId::kKv) {
+    std::string commands;
+    redis::append_command(std::array<std::string_view, 3>{"_set", redis::kSkipSetting, "1"},
+                          commands);
+    kv::encode(kv::Run{.commands = commands}, body);
+  }
+  return body;
+}
+
+bool has_failed(state::ServiceId service, std::string_view answer) {
+  if (service != state::ServiceId::kKv || state::code_of(answer) != Code::kOk) {
+    return state::code_of(answer) != Code::kOk;
+  }
+  const kv::Answer decoded = kv::decode_answer(answer);
+  const auto* const ran = std::get_if<kv::Ran>(&decoded);
+  return ran != nullptr && !ran->held;
 }
 
 // A script is identified by the first argument of the request's first speculative command, which is

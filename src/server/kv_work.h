@@ -27,7 +27,10 @@ struct RedisCommands {
 };
 // Returns the Redis commands inside a command from the Raft log, or nullopt if it contains none.
 [[nodiscard]] std::optional<RedisCommands> redis_commands_in(const state::BatchCommand& command);
-// The implementation of node::Options::sender_of.
+
+// The implementations of the members of node::Options that have the same names.
+[[nodiscard]] std::string replacement_of(const state::BatchCommand& skipped);
+[[nodiscard]] bool has_failed(state::ServiceId service, std::string_view answer);
 [[nodiscard]] node::Sender sender_of(const state::BatchCommand& command);
 
 }  // namespace quorate::server

@@ -61,19 +61,37 @@ Backups::Archive decode_archive(std::string_view bytes) {
 }
 
 // An operator can tell a node to skip committed commands that crash it. Returns the payload of an
-// entry without those commands, because a restore must not apply them either.
-std::string without_skipped(const raft::Entry& entry, GroupId group,
-                            const std::vector<node::CommandId>& skipped) {
+// entry with those commands replaced as the node does it, so that a restore has the same result.
+std::string without_skipped(const raft::Entry& entry, GroupId group, const node::Options& options) {
   const std::string_view payload = entry.payload.view();
   state::BatchReader reader(payload);
   state::BatchWriter kept;
   state::BatchCommand command;
   for (uint32_t position = 0; reader.next(command); ++position) {
-    if (std::ranges::count(skipped, node::CommandId{group, entry.index, position}) == 0) {
+    if (std::ranges::count(options.skipped, node::CommandId{group, entry.index, position}) == 0) {
       kept.add(command);
+    } else if (const std::string body = options.replacement_of(command); !body.empty()) {
+      kept.add({.service = command.service, .body = body});
     }
   }
   return kept.empty() ? std::string(payload.substr(0, 1)) : kept.build();
+}
+
+// True if an archive may have got a command before the operator skipped it. The later entries would
+// then be restored onto the wrong state, so the archiver must take a new base backup. `next` is the
+// first entry that the archive lacks.
+bool continues_past_a_skip(const Backups::Read& read, const raft::Entry& next,
+                           const node::Options& options) {
+  const auto is_archived = [&](const node::CommandId& skipped) {
+    return skipped.group == read.group && skipped.index < next.index;
+  };
+  // Directly after a base, the archiver knows no timestamp. The first entry after a skip is a
+  // no-op.
+  const bool ends_before_the_skip =
+      read.stamp != Stamp() ? read.stamp < options.skipped_at
+                            : next.at < options.skipped_at || next.kind == raft::EntryKind::kNoop;
+  return read.backup == 0 && ends_before_the_skip &&
+         std::ranges::any_of(options.skipped, is_archived);
 }
 
 std::string group_name(GroupId group) { return "group " + std::to_string(group.value()); }
@@ -367,14 +385,17 @@ Result<std::string> Backups::read_log(const Read& read, node::Group& group) {
   const Result<raft::Entries> entries =
       group.log().read_range(after.next(), std::min(end, read.through), now_);
   RETURN_IF_ERROR(entries);
-  const std::vector<node::CommandId>& skipped = parts_.node.options().skipped;
+  const node::Options& options = parts_.node.options();
+  if (!entries->empty() && continues_past_a_skip(read, entries->front(), options)) {
+    return Status(Code::kPreconditionFailed, "a command was skipped before " + entry_name);
+  }
   std::string page;
   Writer writer(page);
   for (const raft::Entry& entry : *entries) {
     writer.u8(static_cast<uint8_t>(entry.kind));
     writer.stamp(entry.at);
-    if (entry.kind == raft::EntryKind::kCommand && !skipped.empty()) {
-      writer.bytes(without_skipped(entry, read.group, skipped));
+    if (entry.kind == raft::EntryKind::kCommand && !options.skipped.empty()) {
+      writer.bytes(without_skipped(entry, read.group, options));
     } else {
       writer.bytes(entry.payload.view());
     }
