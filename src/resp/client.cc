@@ -635,6 +635,8 @@ void Client::start(GroupId group, Batch batch, Batch::Done done) {
   batch.options = {.key = options_.once, .fence = options_.fence};
   batch.options.fence.lock = *lock;
   batch.mode = options_.mode;
+  // The conditions of KV.TXN must never be checked against the stale data of a minority.
+  batch.mode.allows_minority = batch.mode.allows_minority && batch.run.compares.empty();
   batch.done = [done = std::move(done), lock = std::move(lock)](
                    const Status& status, const kv::Ran& ran) mutable { done(status, ran); };
   pipeline_of(group).start(std::move(batch));

@@ -26,6 +26,17 @@ constexpr Duration kClockCheckTimeout = Duration::seconds(5);
 
 bool is_short_of_memory(const Status& status) { return status.reason() == Reason::kShortOfMemory; }
 
+// True if the client may not write any key of its keyspace.
+bool is_reader(const Scope& scope) {
+  if (scope.caller() == nullptr || scope.may(rights::kWrite, "")) {
+    return false;
+  }
+  const Caller::Place place{static_cast<uint8_t>(state::ServiceId::kKv), scope.keyspace().value()};
+  return std::ranges::none_of(scope.caller()->grants_in(place), [](const Caller::Grant* grant) {
+    return (grant->rights & rights::kWrite) != 0;
+  });
+}
+
 bool runs_lua(std::string_view commands) {
   std::vector<std::string_view> words;
   for (Reader reader(commands); redis::read_command(reader, words);) {
@@ -180,7 +191,9 @@ void Pipeline::send() {
   options.caller = scope_.caller();
   const bool writes = sent_.writes || is_once || !options.fence.none();
   kv::Run& run = sent_.run;
-  run.is_speculative = writes && sent_.has_speculative;
+  // A reader's commands can need the log too, after ONCE, or because SORT counts as a write. Only
+  // the leader runs them, so that a reader cannot occupy every replica.
+  run.is_speculative = writes && (sent_.has_speculative || is_reader(scope_));
   run.keyspace = scope_.keyspace();
   run.db = scope_.db();
   run.level = backend_.active_level();

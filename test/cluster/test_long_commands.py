@@ -206,6 +206,21 @@ def test_a_transaction_that_only_reads_stays_out_of_the_log(three):
     assert leader.status()["groups"][1]["last"] == last
 
 
+@pytest.mark.parametrize("command", ["SORT list", "ONCE id KV.TXN THEN 2 llen list"])
+def test_only_the_leader_runs_the_commands_of_a_reader(directory, tmp_path, keep, command):
+    with Cluster(directory, count=1, settings={**STEADY, **secured(tmp_path)}) as cluster:
+        node = cluster.nodes[1]
+        node.start()
+        cluster.wait(lambda: "" if node.ready() else "the node is not ready")
+        root = redis.Redis(port=node.resp, password=ROOT)
+        root.rpush("list", 2, 1)
+        reader = redis.Redis(port=node.resp, password=token_of(node, "other", "--grant", "reader"))
+        assert reader.execute_command(command)[-1] in (b"2", [2])
+        metrics = node.client(30).get("/metrics", headers={"Authorization": f"Bearer {ROOT}"})
+        assert "\nquorate_node_trials_total 1\n" in metrics.body.decode()
+        keep(cluster)
+
+
 def test_a_read_does_not_wait_for_all_slow_reads_of_other_clients(directory, keep):
     """Each slow read is first attempted as a query, and so waits in the same queue as a GET."""
     count = 60

@@ -153,6 +153,10 @@ def test_only_a_minority_with_the_setting_reads_and_it_says_that_the_value_may_b
         cluster.wait(look)
         with redis.Redis(port=cluster.nodes[1].resp, socket_timeout=30) as client:
             assert client.get("a") == b"1"
+        with socket.create_connection(("127.0.0.1", cluster.nodes[1].resp), timeout=0.5) as link:
+            link.sendall(b"KV.TXN IF a VALUE = 1 THEN 2 GET a\r\n")
+            with contextlib.suppress(TimeoutError):
+                assert link.recv(1) == b"-", "a condition was checked against stale data"
         assert_strict_reads_fail(cluster.nodes[1])
         assert reads(cluster.nodes[2]).status >= 500  # although it can reach node 1
         assert cluster.nodes[1].client(30).put("/v1/kv/a?timeout=500ms", b"2").status >= 500
