@@ -244,7 +244,18 @@ bool has_failed(state::ServiceId service, std::string_view answer) {
   }
   const kv::Answer decoded = kv::decode_answer(answer);
   const auto* const ran = std::get_if<kv::Ran>(&decoded);
-  return ran != nullptr && !ran->held;
+  if (ran == nullptr) {
+    return false;
+  }
+  // The condition of a single command, such as KV.DEL, fails with an error reply.
+  std::string_view replies = ran->replies;
+  for (const uint64_t size : ran->sizes) {
+    if (replies.starts_with('-')) {
+      return true;
+    }
+    replies.remove_prefix(size);
+  }
+  return !ran->held;
 }
 
 // A script is identified by the first argument of the request's first speculative command, which is

@@ -51,13 +51,18 @@ def test_later_scripts_keep_their_writes_and_a_failed_condition_is_saved(single,
     skip_file = write_to_skip(single)
     assert [increment(single, "counter") for _ in range(3)] == [1, 2, 3]
     client = client_of(single)
-    client.set("watched", 1)
+    revision = str(client.execute_command("KV.TXN THEN 3 set watched 1")[1])
     client.transaction(lambda both: (both.multi(), both.set("conditional", 1)), "watched")
+    assert run(single, "kv", "del", "watched", "--if-modified", revision).returncode == 0
     restart(single, skip_file)
     assert sorted(client_of(single).keys()) == [b"counter", b"watched"]
-    saved = sorted(path.read_text() for path in single.nodes[1].data.glob("command-*.txt"))
-    assert [text.splitlines()[-1] for text in saved] == [
-        '"MSET" "skipped-1" "1" "skipped-2" "2" "skipped-3" "3"', '"SET" "conditional" "1"']
+    saved = [path.read_text() for path in single.nodes[1].data.glob("command-*.txt")]
+    skipped, conditional, deletion = sorted((text.splitlines()[-1] for text in saved),
+                                            key=lambda line: ("watched" in line, line))
+    assert skipped == '"MSET" "skipped-1" "1" "skipped-2" "2" "skipped-3" "3"'
+    assert conditional == '"SET" "conditional" "1"' and '"watched"' in deletion
+    clear = b"".join(redis.Connection().pack_command("CONFIG", "SET", "_skipped", ""))
+    assert single.nodes[1].client().call("POST", "/v1/kv:commands", clear).status == 400
     # The state remembers the skip until the next script. That must not disturb a restore.
     assert run(single, "backup", f"{directory}/all.qb").returncode == 0
     assert restored_keys(f"{directory}/target", f"{directory}/all.qb")[b"counter"] == b"3"

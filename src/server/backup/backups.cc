@@ -24,6 +24,8 @@ constexpr size_t kBackupsMax = 8;
 constexpr Duration kSnapshotStartTimeout = Duration::seconds(2);
 // The cluster status shows a warning if a backup archive is this far behind the log.
 constexpr Duration kArchiveLagWarned = Duration::seconds(900);
+// An operator who has written a skip file is assumed to restart the nodes within this time.
+constexpr Duration kRestartAfterSkipMax = Duration::seconds(24 * 3'600);
 
 constexpr std::string_view kArchivePrefix = "archive/";
 
@@ -85,11 +87,11 @@ bool continues_past_a_skip(const Backups::Read& read, const raft::Entry& next,
   const auto is_archived = [&](const node::CommandId& skipped) {
     return skipped.group == read.group && skipped.index < next.index;
   };
-  // Directly after a base, the archiver knows no timestamp. The first entry after a skip is a
-  // no-op.
-  const bool ends_before_the_skip =
-      read.stamp != Stamp() ? read.stamp < options.skipped_at
-                            : next.at < options.skipped_at || next.kind == raft::EntryKind::kNoop;
+  // Directly after a base, the archiver knows no timestamp. The first entry after a skip is a new
+  // leader's no-op, but later elections must not cause gaps for as long as the skip file exists.
+  const Duration grace = next.kind == raft::EntryKind::kNoop ? kRestartAfterSkipMax : Duration();
+  const bool ends_before_the_skip = read.stamp != Stamp() ? read.stamp < options.skipped_at
+                                                          : next.at < options.skipped_at + grace;
   return read.backup == 0 && ends_before_the_skip &&
          std::ranges::any_of(options.skipped, is_archived);
 }
