@@ -27,7 +27,7 @@ ROWS = {
     "the keys in one response to `SCAN`": [],
     "`SCAN` cursors": ["kRespCursorsMax"],
     "the time to receive one command": ["request_timeout"],
-    "incomplete commands": ["kBytesMax"],
+    "commands that are incomplete": ["kBytesMax"],
     "unread responses": ["kBytesMax"],
     "names set with": ["kRespNameBytesMax"],
     "connections": [],

@@ -120,14 +120,14 @@ TEST_F(EventWatchTest, an_election_is_no_outage_but_a_lost_majority_is) {
   EXPECT_EQ(update(), Lines()) << "it is recorded once";
 }
 
-TEST_F(EventWatchTest, a_group_whose_replicas_all_respond_and_elect_nobody_has_lost_data) {
+TEST_F(EventWatchTest, a_group_whose_replicas_all_respond_and_elect_nobody_is_reported) {
   warm_up();
   status_.groups[1].leader = NodeId();
   (void)update();
   (void)update();
   (void)update();
-  EXPECT_EQ(update(), Lines{"Group 1 has no leader: All 3 replicas respond, but some may have lost "
-                            "their data"});
+  EXPECT_EQ(update(), Lines{"Group 1 has no leader: All 3 replicas respond, but some may be halted "
+                            "or have lost data"});
 }
 
 TEST_F(EventWatchTest, nodes_join_leave_and_are_removed) {
