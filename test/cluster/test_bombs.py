@@ -499,7 +499,7 @@ def test_clients_that_read_nothing_share_one_limit_for_their_responses(directory
         for link in [stack.enter_context(connect(node)) for _ in range(300)]:
             link.sendall(command(*words) * 10)
         time.sleep(6)
-        made.wait(lambda: "" if most_resident(node) - before > 200 << 20 else "below the limit")
+        made.wait(lambda: "" if most_resident(node) > 256 << 20 else "below the limit")
         # The limit is 256 MiB, and the buffers have spare capacity.
         assert most_resident(node) - before < 700 << 20
         assert resp(node, ("PING",)) == b"+PONG\r\n"
