@@ -33,6 +33,9 @@ uint64_t string_bytes(const kv::Item& item) { return item.is_collection() ? 0 : 
 // Copying a string smaller than this does not count towards throttling, because a pipeline of many
 // small copies is a normal load.
 constexpr uint64_t kLargeStringBytes = 128 * 1024;
+// The estimate cannot yield to the event loop, so it does not look up the keys of a longer command.
+// Such a command counts as copying the largest string.
+constexpr size_t kEstimatedWordsMax = 65'536;
 
 uint64_t copied_in(const kv::Run& run, const kv::State& state, Stamp now) {
   const kv::KeyspaceId keyspace = kv::keyspace_of(run.keyspace, run.db);
@@ -50,6 +53,10 @@ uint64_t copied_in(const kv::Run& run, const kv::State& state, Stamp now) {
       // those without looking up their keys.
       const redis::Copied estimate = command->copied();
       if (estimate(words, limits::kValueBytesMax) == 0) {
+        continue;
+      }
+      if (words.size() > kEstimatedWordsMax) {
+        bytes += limits::kValueBytesMax;
         continue;
       }
       uses.clear();

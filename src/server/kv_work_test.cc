@@ -180,6 +180,9 @@ TEST_F(Paced, commands_of_redis_wait_if_they_copy_a_large_value) {
   EXPECT_TRUE(waits({"GETRANGE", "big", "0", "-1"}));
   EXPECT_FALSE(waits({"GETRANGE", "big", "5000000", "5000009"}));
   EXPECT_FALSE(waits({"GETBIT", "big", "7"}));
+  std::vector<std::string_view> many(100'000, "missing");
+  many.front() = "mget";
+  EXPECT_TRUE(waits(many)) << "looking up that many keys would block the event loop";
 }
 
 TEST_F(Paced, scans_of_large_values_wait_for_each_other) {
