@@ -142,6 +142,21 @@ TEST_F(Crashes, a_skipped_command_leaves_the_others_of_its_entry_and_stays_skipp
   }
 }
 
+TEST_F(Crashes, no_snapshot_after_a_skip_begins_before_the_old_log_is_applied) {
+  for (int count = 0; count < 20; ++count) {
+    ASSERT_TRUE(put("d", "set").ok());
+  }
+  const Index last = node_->group(kGroup)->applied();
+  options_.skipped = {{kGroup, entry_, 1}};
+  options_.apply_step_bytes = 1;
+  stop();
+  ASSERT_TRUE(start().ok());
+  Group& group = *node_->group(kGroup);
+  ASSERT_TRUE(run_until(Duration::seconds(2),
+                        [&] { return group.applied() >= entry_ && group.start_snapshot(); }));
+  EXPECT_GE(group.applied(), last);
+}
+
 TEST_F(Crashes, groups_apply_their_suspects_one_after_the_other) {
   Context context(*clock_, *timer_, options_);
   file_->groups[2].suspect = file_->groups[3].suspect = 5;

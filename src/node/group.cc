@@ -562,14 +562,18 @@ Status Group::skip_command(const raft::Entry& entry) {
     return saved.status().saying("cannot save the command before skipping it: " +
                                  saved.status().message());
   }
-  if (const std::string body = context_.options.replacement_of(command); !body.empty()) {
+  if (const std::string body = context_.options.replacement_of(command, entry.index);
+      !body.empty()) {
     state::BatchWriter batch;
     batch.add({.service = command.service, .body = body});
     RETURN_IF_ERROR(state_.machine().apply(batch.build(), {state_.stamp(), entry.index}, nullptr));
   }
   skipped_service_ = command.service;
   state_.skip_command();
-  taker_.request();  // so that a new replica gets a snapshot and never sees this entry
+  // With a snapshot, a new replica never sees this entry. But a restart from a snapshot would not
+  // save the commands that fail afterwards, so all old entries must be applied first.
+  taker_.postpone_until(log_.raft().last_index());
+  taker_.request();
   return Status::success();
 }
 

@@ -157,8 +157,8 @@ struct Options {
   Stamp skipped_at;  // when the operator made the latest of these choices
   // Returns a command of the same service that is applied in place of a skipped one, or an empty
   // string if none is needed.
-  std::string (*replacement_of)(const state::BatchCommand& skipped) =
-      [](const state::BatchCommand&) { return std::string(); };
+  std::string (*replacement_of)(const state::BatchCommand& skipped, Index index) =
+      [](const state::BatchCommand&, Index) { return std::string(); };
   // Tells whether an answer means that a command was refused, or that its condition was false.
   bool (*has_failed)(state::ServiceId service, std::string_view answer) =
       [](state::ServiceId, std::string_view) { return false; };

@@ -137,6 +137,11 @@ Result<std::string> save_command(env::Disk& disk, const node::CommandId& id,
   if (const std::optional<RedisCommands> run = redis_commands_in(command)) {
     out.add_text("# keyspace id " + std::to_string(run->keyspace) + ", database " +
                  std::to_string(run->db) + "\n");
+    for (const std::string_view key : run->tested_keys) {
+      out.add_text("# has a condition on the key ");
+      out.add_quoted(key);
+      out.add_text("\n");
+    }
     out.add_redis_commands(run->encoded);
     out.add_text(run->otherwise.empty() ? "" : "# or, if the conditions of KV.TXN are false:\n");
     out.add_redis_commands(run->otherwise);

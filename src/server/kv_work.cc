@@ -9,10 +9,10 @@
 #include "base/hash.h"
 #include "base/limits.h"
 #include "kv/commands.h"
+#include "kv/redis_part.h"
 #include "kv/state.h"
 #include "node/pacer.h"
 #include "redis/command.h"
-#include "redis/messages.h"
 #include "state/decimal.h"
 #include "state/routing.h"
 #include "verb/bytes.h"
@@ -224,7 +224,15 @@ std::optional<RedisCommands> redis_commands_in(const state::BatchCommand& comman
   if (!run.has_value()) {
     return std::nullopt;
   }
+  std::vector<std::string_view> tested_keys;
+  for (const kv::Run::Watched& watched : run->watched) {
+    tested_keys.push_back(watched.key);
+  }
+  for (const kv::Compare& compare : run->compares) {
+    tested_keys.push_back(compare.key);
+  }
   return RedisCommands{.name = name_of_run(*run),
+                       .tested_keys = std::move(tested_keys),
                        .encoded = run->commands,
                        .otherwise = run->otherwise,
                        .keyspace = run->keyspace.value(),
@@ -233,16 +241,8 @@ std::optional<RedisCommands> redis_commands_in(const state::BatchCommand& comman
                        .user = run->user};
 }
 
-// The replacement keeps the writes of the scripts that follow; see kv::RedisPart::replay().
-std::string replacement_of(const state::BatchCommand& skipped) {
-  std::string body;
-  if (skipped.service == state::ServiceId::kKv) {
-    std::string commands;
-    redis::append_command(std::array<std::string_view, 3>{"_set", redis::kSkipSetting, "1"},
-                          commands);
-    kv::encode(kv::Run{.commands = commands}, body);
-  }
-  return body;
+std::string replacement_of(const state::BatchCommand& skipped, Index index) {
+  return skipped.service == state::ServiceId::kKv ? kv::RedisPart::skip_marker(index) : "";
 }
 
 bool has_failed(state::ServiceId service, std::string_view answer) {

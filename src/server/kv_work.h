@@ -8,6 +8,7 @@
 #include <optional>
 #include <string>
 #include <string_view>
+#include <vector>
 
 #include "node/options.h"
 
@@ -16,7 +17,8 @@ namespace quorate::server {
 [[nodiscard]] node::Costs kv_costs();
 
 struct RedisCommands {
-  std::string name;  // for the operator, such as "multi copy del"
+  std::string name;                           // for the operator, such as "multi copy del"
+  std::vector<std::string_view> tested_keys;  // by WATCH, or by the conditions of KV.TXN
   // The commands as the client's connection encoded them. Points into the BatchCommand.
   std::string_view encoded;
   std::string_view otherwise;  // the commands that run instead if a condition is false
@@ -29,7 +31,7 @@ struct RedisCommands {
 [[nodiscard]] std::optional<RedisCommands> redis_commands_in(const state::BatchCommand& command);
 
 // The implementations of the members of node::Options that have the same names.
-[[nodiscard]] std::string replacement_of(const state::BatchCommand& skipped);
+[[nodiscard]] std::string replacement_of(const state::BatchCommand& skipped, Index index);
 [[nodiscard]] bool has_failed(state::ServiceId service, std::string_view answer);
 [[nodiscard]] node::Sender sender_of(const state::BatchCommand& command);
 

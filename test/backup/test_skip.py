@@ -61,9 +61,11 @@ def test_later_scripts_keep_their_writes_and_a_failed_condition_is_saved(single,
                                             key=lambda line: ("watched" in line, line))
     assert skipped == '"MSET" "skipped-1" "1" "skipped-2" "2" "skipped-3" "3"'
     assert conditional == '"SET" "conditional" "1"' and '"watched"' in deletion
+    assert any('# has a condition on the key "watched"\n' in text for text in saved)
     clear = b"".join(redis.Connection().pack_command("CONFIG", "SET", "_skipped", ""))
     assert single.nodes[1].client().call("POST", "/v1/kv:commands", clear).status == 400
-    # The state remembers the skip until the next script. That must not disturb a restore.
+    # No revision is issued twice, or a stale condition could hold.
+    assert client_of(single).execute_command("KV.TXN THEN 3 set new 1")[1] > int(revision) + 10
     assert run(single, "backup", f"{directory}/all.qb").returncode == 0
     assert restored_keys(f"{directory}/target", f"{directory}/all.qb")[b"counter"] == b"3"
     assert increment(single, "counter") == 4

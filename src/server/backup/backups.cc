@@ -72,7 +72,8 @@ std::string without_skipped(const raft::Entry& entry, GroupId group, const node:
   for (uint32_t position = 0; reader.next(command); ++position) {
     if (std::ranges::count(options.skipped, node::CommandId{group, entry.index, position}) == 0) {
       kept.add(command);
-    } else if (const std::string body = options.replacement_of(command); !body.empty()) {
+    } else if (const std::string body = options.replacement_of(command, entry.index);
+               !body.empty()) {
       kept.add({.service = command.service, .body = body});
     }
   }
