@@ -80,12 +80,13 @@ struct Retries {
   std::map<std::string_view, Kind> kinds;
 };
 
-// The most recent write that waited for seconds and then timed out, although its group had a
-// leader. The server then reports itself unready.
+// The most recent request that waited for seconds and then failed, although its group had a leader.
+// The server then reports itself unready.
 //
-// Speculative commands, such as scripts, do not count. They may wait for each other while all other
-// requests succeed, and a user who may only read must not be able to make every node unready.
-struct WriteTimeout {
+// The node itself records only ordinary writes. A user who may only read can make their own scripts
+// and reads time out, and must not be able to make every node unready in that way. So their
+// frontend, which knows the user, reports them to Node::note_timeout().
+struct RequestTimeout {
   // A shorter wait does not count, because clients can choose very short timeouts.
   static constexpr Duration kWaitMin = Duration::seconds(5);
 
@@ -117,7 +118,7 @@ struct Context {
   uint8_t active_level = 0;  // see Proposer::active_level()
   Counters counters;
   Retries retries;
-  std::optional<WriteTimeout> write_timeout;
+  std::optional<RequestTimeout> request_timeout;
   // Scratch memory that all groups use in turn, so that thousands of groups do not each need their
   // own.
   raft::Ready ready;

@@ -46,8 +46,13 @@ class FairQueue {
     [[nodiscard]] Duration ahead(uint32_t flow) const;
 
    private:
+    struct Flow {
+      Duration finish;
+      Duration estimate;  // for its next command
+    };
+
     Duration clock_;
-    std::map<uint32_t, Duration> finishes_;
+    std::map<uint32_t, Flow> flows_;
   };
 
   Flows users_;

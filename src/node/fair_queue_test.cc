@@ -3,7 +3,9 @@
 
 #include <gtest/gtest.h>
 
+#include <array>
 #include <cstdlib>
+#include <span>
 
 namespace quorate::node {
 namespace {
@@ -28,6 +30,28 @@ TEST(fair_queue, two_busy_users_get_equal_time_however_long_their_scripts_take) 
   }
 }
 
+TEST(fair_queue, a_fast_user_goes_before_any_number_of_slow_ones) {
+  FairQueue queue;
+  const std::array<Sender, 3> slow = {{{.user = 3}, {.user = 4}, {.user = 5}}};
+  for (size_t turn = 0; turn < 30; ++turn) {
+    queue.charge(slow[turn % slow.size()], Duration::seconds(5));
+    queue.charge(kBob, Duration::millis(20));
+    for (const Sender other : std::span(slow).first(std::min(turn + 1, slow.size()))) {
+      ASSERT_LT(queue.rank_of(kBob), queue.rank_of(other)) << turn;
+    }
+  }
+}
+
+TEST(fair_queue, a_user_who_was_slow_once_waits_little_longer_than_that) {
+  FairQueue queue;
+  queue.charge(kAda, Duration::seconds(3));
+  Duration waited;
+  for (; queue.rank_of(kBob) <= queue.rank_of(kAda); waited = waited + Duration::millis(20)) {
+    queue.charge(kBob, Duration::millis(20));
+  }
+  EXPECT_LT(waited, Duration::millis(3'500));
+}
+
 TEST(fair_queue, a_slow_script_goes_behind_the_other_scripts_of_its_user) {
   FairQueue queue;
   queue.charge(kAda, Duration::millis(1));
@@ -35,7 +59,7 @@ TEST(fair_queue, a_slow_script_goes_behind_the_other_scripts_of_its_user) {
   queue.charge(kAda, FairQueue::kSlowScript);
   EXPECT_LT(queue.rank_of(kBob), queue.rank_of(kAdasOtherScript));
   EXPECT_LT(queue.rank_of(kAdasOtherScript), queue.rank_of(kAda));
-  for (int millis = 0; millis <= FairQueue::kSlowScript.millis(); ++millis) {
+  for (int millis = 0; millis <= 2 * FairQueue::kSlowScript.millis(); ++millis) {
     queue.charge(kAdasOtherScript, Duration::millis(1));
   }
   EXPECT_EQ(queue.rank_of(kAda), queue.rank_of(kAdasOtherScript)) << "it must not starve";
@@ -48,7 +72,7 @@ TEST(fair_queue, the_flows_that_are_least_ahead_are_forgotten_first) {
   for (uint32_t user = 100; user < 1'000; ++user) {
     queue.charge({.user = user, .script = user}, Duration::millis(2));
   }
-  EXPECT_EQ(queue.rank_of(kAda).user, Duration::seconds(5));
+  EXPECT_GE(queue.rank_of(kAda).user, Duration::seconds(5));
   EXPECT_EQ(queue.rank_of(kBob).user, Duration());
 }
 

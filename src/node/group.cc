@@ -322,6 +322,7 @@ void Group::handle(raft::Ready& ready, Instant now) {
     installer_.store(std::move(write));
   }
   if (ready.role_changed) {
+    role_changed_at_ = now;
     expiry_.drop_command();
     gate_->restart(now);
     writes_.leave_round();

@@ -238,6 +238,10 @@ class Group final : public Ticked, private SnapshotInstaller::Owner {
   [[nodiscard]] GroupId id() const { return log_.id(); }
   [[nodiscard]] const raft::Node& raft() const { return log_.raft(); }
   [[nodiscard]] const state::GroupMachine& machine() const { return state_.machine(); }
+  // True if this replica has known the same leader from `since` until now.
+  [[nodiscard]] bool has_leader_since(Instant since) const {
+    return !raft().leader().none() && role_changed_at_ <= since;
+  }
   [[nodiscard]] bool leads() const { return log_.leads(); }
   [[nodiscard]] Index applied() const { return state_.applied(); }
   [[nodiscard]] GroupView view() const;
@@ -286,6 +290,7 @@ class Group final : public Ticked, private SnapshotInstaller::Owner {
   SnapshotTaker taker_;
   SnapshotSender sender_;
   SnapshotInstaller installer_;
+  Instant role_changed_at_;  // when the role, the leader or the term last changed
 };
 
 // ---- prefetching ------------------------------------------------------------------------------

@@ -139,7 +139,12 @@ class Node final : public state::Proposer,
   [[nodiscard]] Duration flush_age() const { return flushes_.age(context_.clock.now()); }
   [[nodiscard]] const Counters& counters() const { return context_.counters; }
   [[nodiscard]] const Retries& retries() const { return context_.retries; }
-  [[nodiscard]] std::optional<WriteTimeout> write_timeout() const { return context_.write_timeout; }
+  [[nodiscard]] std::optional<RequestTimeout> request_timeout() const {
+    return context_.request_timeout;
+  }
+  // Records that a client's request has failed after it had waited for the group since `begun`. A
+  // failure that `may_be_self_inflicted` counts only if long commands have saturated the group.
+  void note_timeout(GroupId id, Instant begun, bool may_be_self_inflicted);
   // Null if this node holds no replica of the group.
   [[nodiscard]] Group* group(GroupId id) { return replicas_.find(id); }
   [[nodiscard]] const Group* group(GroupId id) const { return replicas_.find(id); }

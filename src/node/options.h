@@ -70,7 +70,7 @@ struct Costs {
 // Identifies the source of a speculative command, for fair scheduling (fair_queue.h).
 struct Sender {
   uint32_t user = 0;    // a hash of the user's name
-  uint32_t script = 0;  // a hash of the user's name and the script
+  uint32_t script = 0;  // a hash of the user's name and the script; zero if unknown
 };
 
 struct CrashFile;

@@ -17,6 +17,9 @@ const Status kJumped(Code::kUnknownOutcome,
                      "a snapshot replaced the log before the result was known");
 const Status kProposedLate(Code::kUnknownOutcome, "no response from the group in time");
 const Status kLateUnstarted(Code::kTimeout, "the command could not be proposed in time");
+const Status kEndless(Code::kResourceExhausted,
+                      "a similar request of this user has just reached the time limit; try again",
+                      Reason::kOverloaded);
 const Status kGone(Code::kUnknownOutcome, "the replica was shut down before the result was known");
 
 // Emptied vectors are kept for reuse, to save allocations. These limits on their number and
@@ -33,6 +36,9 @@ void Proposals::add(const state::Command& command, state::Done&& done, Instant d
                     std::optional<Sender> sender) {
   const bool is_speculative = sender.has_value();
   const bool is_own = command.session == state::kOwnSession;
+  if (!has_batch()) {
+    endless_script_.reset();  // no other call was waiting for it
+  }
   append({command.service, is_own ? SessionId() : command.session, command.sequence, command.key,
           command.body, command.level},
          is_speculative);
@@ -122,13 +128,21 @@ void Proposals::charge_next(std::span<const Duration> times) {
   for (size_t ordinal = 0; ordinal < times.size(); ++ordinal) {
     if (const std::optional<Sender>& sender = commands[ordinal].sender) {
       fair_queue_.charge(*sender, times[ordinal]);
+      const bool is_identified = sender->script != Sender().script;
+      if (is_identified && times[ordinal] >= Duration::millis(limits::kSpeculationMillisMax)) {
+        endless_script_ = sender->script;
+      }
     }
   }
 }
 
 // A batch that remains mixed has the lowest rank of its commands, so the commands that are not
 // speculative keep their order.
-bool Proposals::reorder() {
+bool Proposals::reorder(First first) {
+  if (!open_is_speculative_ && std::ranges::none_of(full_, &Batch::is_speculative)) {
+    endless_script_.reset();
+    return true;
+  }
   if (!open_.empty()) {
     full_.push_back(close_batch());
   }
@@ -147,7 +161,39 @@ bool Proposals::reorder() {
     full_.push_back(std::move(batch));
   }
   ++batches_taken_;
-  return split_bytes <= kSplitBytesMax;
+  if (split_bytes > kSplitBytesMax) {
+    return false;
+  }
+  if (first == First::kScripts) {
+    move_writes_to_back();
+  }
+  if (endless_script_.has_value()) {
+    refuse_calls_of(*std::exchange(endless_script_, {}));
+  }
+  return true;
+}
+
+// Later commands join the last batch of writes, so that all share one entry and its work limit.
+void Proposals::move_writes_to_back() {
+  std::ranges::rotate(full_, std::ranges::find_if(full_, &Batch::is_speculative));
+  if (!full_.back().is_speculative) {
+    reopen_batch();
+  }
+}
+
+// A slow script has a rank of its own, so after sorting it shares no batch with other commands.
+void Proposals::refuse_calls_of(uint32_t script) {
+  const auto calls_it = [script](const Pending& pending) {
+    return pending.is_speculative() && pending.sender->script == script;
+  };
+  std::vector<Pending> refused;
+  for (Batch& batch : full_) {
+    if (std::ranges::all_of(batch.commands, calls_it)) {
+      std::ranges::move(std::exchange(batch.commands, {}), std::back_inserter(refused));
+    }
+  }
+  std::erase_if(full_, [](const Batch& batch) { return batch.commands.empty(); });
+  fail(refused, kEndless);
 }
 
 Proposals::Rank Proposals::rank_of(const Pending& pending) const {

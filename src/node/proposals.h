@@ -69,11 +69,15 @@ class Proposals {
   void cut_next(size_t count);
   // Records how long the first commands of the oldest batch have run speculatively, for reorder().
   void charge_next(std::span<const Duration> times);
-  // Moves the waiting speculative commands behind the other waiting commands, and sorts them by
+  // Separates the waiting speculative commands from the other waiting commands, and sorts them by
   // their senders' ranks (fair_queue.h). Those senders never rely on the order. The other commands
   // keep theirs. One call copies a limited number of bytes, and returns false if another call is
   // needed. REQUIRES: no batch is being executed.
-  [[nodiscard]] bool reorder();
+  //
+  // If the last charged script has reached the time limit, its waiting calls are then refused as
+  // overloaded. Most of them would time out otherwise, which makes their nodes unready.
+  enum class First : uint8_t { kWrites, kScripts };
+  [[nodiscard]] bool reorder(First first);
   // Removes the oldest batch and returns its payload. The caller must then call proposed() or
   // refused(). Before logging the payload, the caller may replace its scripts by the changes that
   // they made when the leader executed them speculatively. If another leader later overwrites the
@@ -138,8 +142,8 @@ class Proposals {
 
     state::Done done;
     Instant deadline;
-    // The time from add() to the deadline. It is zero for a speculative command, whose timeout says
-    // nothing about the other commands (see WriteTimeout).
+    // The time from add() to the deadline. It is zero for a speculative command, because only its
+    // frontend knows whether its timeout counts (see RequestTimeout).
     Duration wait;
     std::optional<Sender> sender;
     bool is_own;  // submitted with kOwnSession, so it may be retried out of order
@@ -164,6 +168,8 @@ class Proposals {
   using Rank = std::optional<FairQueue::Rank>;
 
   [[nodiscard]] Rank rank_of(const Pending& pending) const;
+  void move_writes_to_back();
+  void refuse_calls_of(uint32_t script);
   // Returns the lowest and the highest rank of the batch's commands.
   [[nodiscard]] std::pair<Rank, Rank> ranks_of(const Batch& batch) const;
   // Adds the command to the open batch, or to a new one if it does not fit. The caller must then
@@ -200,6 +206,7 @@ class Proposals {
   std::vector<std::vector<Pending>> spare_;  // empty vectors, kept for their capacity
   size_t pending_ = 0;
   FairQueue fair_queue_;
+  std::optional<uint32_t> endless_script_;  // see reorder()
 };
 
 }  // namespace quorate::node

@@ -79,9 +79,33 @@ TEST_F(ProposalsTest, after_a_slow_script_writes_go_first_and_that_script_goes_l
   add("o", 1000, Sender{.user = 2, .script = 3});
   add("2");
   add("p", 1000, Sender{.user = 3, .script = 4});
-  proposals.charge_next({{Duration::seconds(5)}});
-  EXPECT_TRUE(proposals.reorder());
+  proposals.charge_next({{Duration::seconds(4)}});
+  EXPECT_TRUE(proposals.reorder(Proposals::First::kWrites));
   EXPECT_EQ(propose_all(), "1 2 op u s t ");
+}
+
+TEST_F(ProposalsTest, after_a_long_write_scripts_go_first_and_the_writes_share_an_entry) {
+  add("1");
+  add("s", 1000, Sender{.user = 1, .script = 1});
+  add("2");
+  EXPECT_TRUE(proposals.reorder(Proposals::First::kScripts));
+  add("3");
+  EXPECT_EQ(propose_all(), "s 123 ");
+}
+
+TEST_F(ProposalsTest, the_waiting_calls_of_an_endless_script_are_refused) {
+  const Sender endless{.user = 1, .script = 1};
+  add("s", 1000, endless);
+  (void)proposals.next_batch();
+  add("t", 1000, endless);
+  add("u", 1000, Sender{.user = 1, .script = 2});
+  proposals.charge_next({{Duration::millis(limits::kSpeculationMillisMax)}});
+  propose(4, 1);
+  EXPECT_TRUE(proposals.reorder(Proposals::First::kWrites));
+  EXPECT_EQ(heard, "t=resource_exhausted ");
+  add("v", 1000, endless);
+  EXPECT_TRUE(proposals.reorder(Proposals::First::kWrites));
+  EXPECT_EQ(propose_all(), "u v ");
 }
 
 TEST_F(ProposalsTest, a_backlog_of_large_scripts_does_not_hide_another_users_script) {
@@ -91,10 +115,10 @@ TEST_F(ProposalsTest, a_backlog_of_large_scripts_does_not_hide_another_users_scr
     add(std::to_string(count));
   }
   add("o", 1000, Sender{.user = 2, .script = 3});
-  proposals.charge_next({{Duration::seconds(5)}});
-  EXPECT_FALSE(proposals.reorder());
-  EXPECT_FALSE(proposals.reorder());
-  EXPECT_TRUE(proposals.reorder());
+  proposals.charge_next({{Duration::seconds(4)}});
+  EXPECT_FALSE(proposals.reorder(Proposals::First::kWrites));
+  EXPECT_FALSE(proposals.reorder(Proposals::First::kWrites));
+  EXPECT_TRUE(proposals.reorder(Proposals::First::kWrites));
   EXPECT_EQ(propose_all(), "01 23 45 67 89 o ss ss ss ss ss ");
 }
 

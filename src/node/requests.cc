@@ -84,7 +84,7 @@ void Requests::forward(std::unique_ptr<Forwarded> command) {
   }
 }
 
-// Makes a forwarded command record a WriteTimeout. A failure after a change of leader is not
+// Makes a forwarded command record a RequestTimeout. A failure after a change of leader is not
 // recorded, because the new leader may well be serving.
 void Requests::watch_for_timeout(Forwarded& command) {
   const Group* const here = replicas_.find(command.group);
@@ -95,8 +95,8 @@ void Requests::watch_for_timeout(Forwarded& command) {
   command.done = [this, group = command.group, leader = here->raft().leader(), begun = now(),
                   done = std::move(command.done)](const Status& status, std::string_view answer,
                                                   const state::Origin& origin) mutable {
-    if (!status.ok() && now() - begun >= WriteTimeout::kWaitMin && leader == leader_of(group)) {
-      context_.write_timeout = {group, now()};
+    if (!status.ok() && now() - begun >= RequestTimeout::kWaitMin && leader == leader_of(group)) {
+      context_.request_timeout = {group, now()};
     }
     done(status, answer, origin);
   };

@@ -1,9 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "node/speculation.h"
 
+#include <numeric>
 #include <utility>
 
 #include "base/limits.h"
+#include "node/fair_queue.h"
 
 namespace quorate::node {
 namespace {
@@ -43,6 +45,10 @@ void Speculation::run(state::Yielder* yielder) {
   ++counters_.speculations;
   duration_ = clock_.now() - begun_;
   counters_.speculation_micros += static_cast<uint64_t>(duration_.micros());
+}
+
+bool Speculation::is_slow() const {
+  return std::accumulate(times_.begin(), times_.end(), Duration()) >= FairQueue::kSlowScript;
 }
 
 Speculation::Extent Speculation::extent() const {

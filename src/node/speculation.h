@@ -74,6 +74,8 @@ class Speculation final : public state::LongWork, private state::Yielder {
   // How long each speculative command has run, by its position in the batch. It ends with the last
   // one that has run.
   [[nodiscard]] const std::vector<Duration>& times() const { return times_; }
+  // True if the speculative commands have together taken as long as a slow script.
+  [[nodiscard]] bool is_slow() const;
 
  private:
   // Describes the part of the batch that must be executed before it is logged: the speculative

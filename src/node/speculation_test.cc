@@ -245,7 +245,7 @@ TEST_F(Tallies, commands_that_wait_for_a_long_command_share_one_entry) {
   }
   run_for(Duration::millis(100));
   EXPECT_EQ(last_index(), before.next());
-  EXPECT_FALSE(node(leader()).write_timeout().has_value());
+  EXPECT_FALSE(node(leader()).request_timeout().has_value());
   tally_control.is_held = false;
   EXPECT_EQ(await(heard_.back()), "7");
   EXPECT_EQ(last_index(), before.next().next());
@@ -253,10 +253,29 @@ TEST_F(Tallies, commands_that_wait_for_a_long_command_share_one_entry) {
 
 TEST_F(Tallies, the_leader_and_the_sender_record_a_write_that_times_out) {
   (void)hold(leader(), "long");
-  (void)await(propose(follower(), "add", {}, WriteTimeout::kWaitMin + Duration::millis(100)));
+  (void)await(propose(follower(), "add", {}, RequestTimeout::kWaitMin + Duration::millis(100)));
   run_for(Duration::millis(100));
-  EXPECT_TRUE(node(leader()).write_timeout().has_value());
-  EXPECT_TRUE(node(follower()).write_timeout().has_value());
+  EXPECT_TRUE(node(leader()).request_timeout().has_value());
+  EXPECT_TRUE(node(follower()).request_timeout().has_value());
+}
+
+TEST_F(Tallies, a_timeout_that_the_client_may_have_caused_counts_only_during_long_commands) {
+  const auto counts = [&](NodeId at, Duration waited, bool may_be_self_inflicted) {
+    node(at).note_timeout(kTallyGroup, node(at).clock().now() - waited, may_be_self_inflicted);
+    return node(at).request_timeout().has_value();
+  };
+  const Duration wait = RequestTimeout::kWaitMin;
+  EXPECT_FALSE(counts(leader(), wait, false)) << "the leader was elected meanwhile";
+  Heard script = hold(leader(), "peek");
+  (void)await(script);
+  EXPECT_FALSE(counts(leader(), wait, true));
+  EXPECT_FALSE(counts(leader(), wait / 2, false));
+  EXPECT_TRUE(counts(leader(), wait, false));
+  (void)hold(leader(), "long");
+  run_for(Duration::millis(500));
+  EXPECT_FALSE(counts(follower(), wait, true));
+  run_for(Duration::seconds(1));
+  EXPECT_TRUE(counts(follower(), wait, true));
 }
 
 TEST_F(Tallies, a_replica_that_is_removed_ends_its_long_command) {
@@ -320,6 +339,16 @@ TEST_F(Tallies, steady_long_commands_do_not_starve_a_speculative_one) {
   EXPECT_EQ(await(peek), "2") << "a later command has overtaken it";
 }
 
+TEST_F(Tallies, after_a_long_command_a_speculative_one_overtakes_the_waiting_ones) {
+  (void)hold(leader(), "long");
+  run_for(Speculation::kLongEnough * 2);
+  Heard next = propose(leader(), "long");
+  Heard peek = propose(leader(), "peek");
+  tally_control.is_held = false;
+  EXPECT_EQ(await(peek), "2");
+  EXPECT_EQ(await(next), "3");
+}
+
 TEST_F(Tallies, a_tried_command_that_changes_nothing_writes_no_log) {
   const Index before = last_index();
   EXPECT_EQ(await(propose(leader(), "peek")), "1");
@@ -375,8 +404,8 @@ TEST_F(Tallies, a_write_waits_for_only_one_of_many_slow_speculative_commands) {
   EXPECT_EQ(await(propose(follower(), "add", {}, Duration::seconds(6))), "2");
   EXPECT_NE(await(last), "2");
   run_for(Duration::seconds(5));  // the leader fails a late command after the one that is running
-  EXPECT_FALSE(node(leader()).write_timeout().has_value());
-  EXPECT_FALSE(node(follower()).write_timeout().has_value());
+  EXPECT_FALSE(node(leader()).request_timeout().has_value());
+  EXPECT_FALSE(node(follower()).request_timeout().has_value());
 }
 
 TEST_F(Tallies, large_replacements_get_entries_of_their_own) {

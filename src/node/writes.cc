@@ -20,9 +20,13 @@ constexpr Duration kThrottleBurst = Duration::millis(100);
 // batch is. A longer delay could make the clients of the next batch time out.
 constexpr int64_t kThrottleMicrosMax = 1'000'000;
 // The leader stops proposing once applying has been behind for this long, which is about three time
-// slices. An ordinary large batch takes less, so replicating and applying still overlap. A
-// speculative execution counts as slow after the same time.
+// slices. An ordinary large batch takes less, so replicating and applying still overlap.
 constexpr Duration kBehindMax = Duration::millis(10);
+// Saturation is measured with a leaky bucket of time, which drains in real time. Long commands fill
+// it kSaturationFactor times as fast, so it fills if they take more than a third of the time.
+constexpr int kSaturationFactor = 3;
+constexpr Duration kSaturationMin = Duration::seconds(2);
+constexpr Duration kSaturationMax = Duration::seconds(10);
 
 }  // namespace
 
@@ -81,12 +85,13 @@ bool Writes::propose_next(const Expiry& expiry, Instant now) {
   if (check_throttle(now)) {
     return false;
   }
-  // Commands are reordered only after a slow script, so ordinary writes cannot starve the scripts.
-  if (was_speculation_slow_ && speculation_ == nullptr) {
-    was_speculation_slow_ = !proposals_.reorder();
+  // Commands are reordered only after a slow script or a long write, and then the other kind goes
+  // first. So neither kind can starve the other.
+  if (must_reorder_ && speculation_ == nullptr) {
+    must_reorder_ = !proposals_.reorder(first_);
     drop_speculation();  // the cache gate may have prepared the previous batch
-    if (was_speculation_slow_) {
-      return false;  // the group is dirty, and continues after the event loop has run
+    if (must_reorder_ || !proposals_.has_batch()) {
+      return false;  // if commands are left, the group is dirty and continues in its next turn
     }
   }
   if (may_begin_speculation(expiry)) {
@@ -128,6 +133,9 @@ bool Writes::propose_next(const Expiry& expiry, Instant now) {
     return false;
   }
   proposals_.proposed(*index, log_.raft().term());
+  if (speculation == nullptr || !speculation->is_slow()) {
+    first_ = Proposals::First::kScripts;
+  }
   if (round_ == 0) {
     round_ = turn_.rounds().join();
     round_end_ = *index;
@@ -196,8 +204,8 @@ void Writes::sweep(Instant now) {
   const uint64_t taken = proposals_.batches_taken();
   const Duration waited =
       proposals_.sweep(now, speculation_ != nullptr && !speculation_->is_over());
-  if (waited >= WriteTimeout::kWaitMin && log_.leads()) {
-    context_.write_timeout = {log_.id(), now};
+  if (waited >= RequestTimeout::kWaitMin && log_.leads()) {
+    context_.request_timeout = {log_.id(), now};
   }
   if (proposals_.batches_taken() != taken) {
     drop_speculation();
@@ -233,13 +241,26 @@ void Writes::end_entry() {
 }
 
 void Writes::end_slice(bool has_more, Instant now) {
+  if (paused_at_ != Instant::never()) {
+    const Duration added = (now - paused_at_) * kSaturationFactor;
+    saturated_until_ =
+        std::min(std::max(saturated_until_, paused_at_) + added, now + kSaturationMax);
+  }
+  paused_at_ = has_more && state_.is_occupied() ? now : Instant::never();
   if (has_more) {
     behind_since_ = std::min(behind_since_, now);
-  } else if (std::exchange(behind_since_, Instant::never()) != Instant::never() &&
-             proposals_.has_batch()) {
+    return;
+  }
+  const Instant since = std::exchange(behind_since_, Instant::never());
+  if (since != Instant::never() && proposals_.has_batch()) {
+    // If a script stayed behind the waiting writes, its speculative execution would run them too,
+    // and so it would wait for each long one twice.
+    must_reorder_ = must_reorder_ || now - since >= Speculation::kLongEnough;
     turn_.mark_dirty();
   }
 }
+
+bool Writes::is_saturated(Instant now) const { return saturated_until_ >= now + kSaturationMin; }
 
 void Writes::leave_round() {
   if (round_ != 0) {
@@ -267,11 +288,7 @@ void Writes::advance_speculation() {
     speculation_->cancel();
   }
   if (!speculation_->is_over()) {
-    const Instant now = context_.clock.now();
-    if (state_.is_occupied() && now - state_.occupied_since() >= kBehindMax) {
-      was_speculation_slow_ = true;
-    }
-    state_.slices().begin(now);
+    state_.slices().begin(context_.clock.now());
     if (!state_.slices().carry_out(*speculation_)) {
       return turn_.mark_dirty();
     }
@@ -288,8 +305,10 @@ void Writes::advance_speculation() {
 // at the front that changed nothing need no log entry, and get their responses here. The commands
 // whose effects are in speculation_->entry() become the next batch to propose.
 void Writes::answer_speculative() {
-  if (was_speculation_slow_) {
-    proposals_.charge_next(speculation_->times());
+  proposals_.charge_next(speculation_->times());
+  if (speculation_->is_slow()) {
+    must_reorder_ = true;
+    first_ = Proposals::First::kWrites;
     reads_first_until_ = context_.clock.now() + speculation_->duration();
   }
   std::vector<std::string> answers = speculation_->take_answers();

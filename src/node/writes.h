@@ -14,7 +14,7 @@
 // log. The waiting commands then share an entry, which has a single work limit, or they time out.
 // After a slow script, the waiting scripts go behind the other commands, and those of the same user
 // go last (fair_queue.h). So an ordinary write or another user's script normally waits for only one
-// slow script, however many are queued.
+// slow script, however many are queued. After a long write, the waiting scripts go first.
 #pragma once
 
 #include <memory>
@@ -79,6 +79,8 @@ class Writes final : private state::AnswerSink {
   // Must be called after each time slice of applying. `has_more` tells whether the slice has ended
   // before all committed entries were applied.
   void end_slice(bool has_more, Instant now);
+  // True if this replica has spent much of the last seconds on applying long commands.
+  [[nodiscard]] bool is_saturated(Instant now) const;
   // The groups of a node propose together, in rounds, to share syncs and frames (Rounds in
   // turns.h). Returns true once this group has applied the entry that it proposed in its round. The
   // caller must call leave_round() then, and whenever the replica's role changes.
@@ -126,7 +128,8 @@ class Writes final : private state::AnswerSink {
   std::unique_ptr<Speculation> speculation_;
   bool due_went_first_ = false;  // an expiry command was proposed since the last speculation
   bool is_throttled_ = false;
-  bool was_speculation_slow_ = false;  // the waiting commands must be reordered
+  bool must_reorder_ = false;                            // set after a slow script or a long write
+  Proposals::First first_ = Proposals::First::kScripts;  // kWrites if a slow script ran last
   // After a slow speculative execution, the waiting reads may take as long before the next begins.
   Instant reads_first_until_;
   // The state of the write rate limiter. Each proposed batch advances this time by its size divided
@@ -134,6 +137,9 @@ class Writes final : private state::AnswerSink {
   Instant paid_at_;
   // Since when every time slice has left committed entries unapplied; never() if the last did not.
   Instant behind_since_ = Instant::never();
+  // The end of the last time slice, if it has left a long command paused; otherwise never().
+  Instant paused_at_ = Instant::never();
+  Instant saturated_until_;  // see is_saturated()
   uint64_t round_ = 0;  // the replication round that this group has joined (see Rounds), or zero
   Index round_end_;     // the group leaves the round when this index is applied
 };

@@ -19,6 +19,7 @@ Frontend::Frontend(const Parts& parts, Options options)
   context_.process_stats = std::move(options.process_stats);
   context_.set_memory_limit = std::move(options.set_memory_limit);
   context_.on_subscribers_dropped = std::move(options.on_subscribers_dropped);
+  context_.on_timeout = std::move(options.on_timeout);
   context_.idle_timeout = options.server.idle_timeout;
   context_.gate = options.gate;
   context_.put_user = std::move(options.put_user);

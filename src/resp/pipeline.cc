@@ -370,6 +370,12 @@ void Pipeline::on_failure(const Status& status) {
       !connection_.is_closed()) {
     return send_later(kRetryPauseMax);
   }
+  if (row_of(status.code()).retry != Retry::kNo && !is_short_of_memory(status) &&
+      backend_.on_timeout) {
+    // Any client can cause its own refusals, and a reader must not be able to make nodes unready.
+    backend_.on_timeout(group_, deadline_ - kLeaderTimeout,
+                        status.code() == Code::kResourceExhausted || is_reader(scope_));
+  }
   // The script may have called a command such as FLUSHALL, but the response that would say so is
   // lost. So write an audit log entry to be safe.
   if (status.code() == Code::kUnknownOutcome && runs_lua(sent_.commands)) {

@@ -74,8 +74,8 @@ constexpr Duration kLeaderlessGrace = Duration::seconds(2);
 // The node becomes unready if one command blocks its group for this long, because the other
 // requests for that group then time out.
 constexpr Duration kBlockedMax = Duration::seconds(10);
-// The node stays unready for this long after a write has timed out (node::WriteTimeout). It equals
-// the default timeout, so a single client that keeps retrying does not make readiness flap.
+// The node stays unready for this long after a request has timed out (node::RequestTimeout). It
+// equals the default timeout, so a single client that keeps retrying does not make readiness flap.
 constexpr Duration kUnreadyAfterTimeout = Duration::seconds(10);
 // The node becomes unready if one flush of the log takes this long: the disk is frozen or failing.
 constexpr Duration kDiskHangs = Duration::seconds(3);
@@ -89,12 +89,12 @@ constexpr Duration kConfirmTimeout = Duration::millis(500);
 constexpr Duration kJoinGrace = Duration::seconds(10);
 constexpr char kNoResponse[] = "it does not respond";
 
-std::string write_timeout_reason(const node::Node& node, Instant now) {
-  const std::optional<node::WriteTimeout> last = node.write_timeout();
+std::string request_timeout_reason(const node::Node& node, Instant now) {
+  const std::optional<node::RequestTimeout> last = node.request_timeout();
   if (!last.has_value() || now - last->at > kUnreadyAfterTimeout) {
     return {};
   }
-  return "a write to group " + std::to_string(last->group.value()) +
+  return "a request to group " + std::to_string(last->group.value()) +
          " has timed out although the group has a leader; look for long commands";
 }
 
@@ -525,7 +525,7 @@ bool NodeAdmin::ready(std::string& why) {
     return false;
   }
   if (serves(why)) {
-    why = write_timeout_reason(parts_.node, parts_.clock.now());
+    why = request_timeout_reason(parts_.node, parts_.clock.now());
     return why.empty();
   }
   // A duplicate node number is the likely cause of any problem that serves() found. So if another

@@ -464,6 +464,9 @@ Status Assembly::open_resp() {
   options.on_subscribers_dropped = [this](size_t count, std::string_view why) {
     log_.warning("subscribers", {{"disconnected", count}, {"why", why}});
   };
+  options.on_timeout = [this](GroupId group, Instant begun, bool may_be_self_inflicted) {
+    node_->note_timeout(group, begun, may_be_self_inflicted);
+  };
   const std::optional<Address>& sentinel = config_.sentinel_listen;
   resp_topology_ = std::make_unique<RespTopology>(
       *node_, *placement_, resp_address(),

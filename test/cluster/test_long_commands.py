@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """A long command is named while it runs. If nodes keep dying in it, they halt its group, and the
 procedures of docs/operations/failures.md get that group running again."""
+import concurrent.futures
 import contextlib
 import re
 import resource
@@ -258,10 +259,71 @@ def test_a_node_is_not_ready_after_a_write_has_timed_out(directory, keep):
                 node.pause()
                 time.sleep(6.5)
                 node.resume()
-                wait_for_line(cluster, node, "a write to group 1 has timed out")
+                wait_for_line(cluster, node, "a request to group 1 has timed out")
         assert not node.status()["ready"]
         cluster.wait_healthy(60)
         keep(cluster)
+
+
+@pytest.mark.parametrize("role, scripts", [("writer", "different"), ("writer", "equal"),
+                                           ("reader", "different")])
+def test_only_a_writers_scripts_that_time_out_make_a_node_unready(directory, tmp_path, keep, role,
+                                                                  scripts):
+    with Cluster(directory, count=1, settings={**STEADY, **secured(tmp_path)}) as cluster:
+        node = cluster.nodes[1]
+        node.start()
+        cluster.wait(lambda: "" if node.ready() else "the node is not ready")
+        token = token_of(node, "other", "--grant", role)
+
+        def failure(number):
+            source = f"while true do end -- {number if scripts == 'different' else ''}"
+            with socket.create_connection(("127.0.0.1", node.resp)) as connection:
+                connection.sendall(f'AUTH {token}\r\nEVAL_RO "{source}" 0\r\n'.encode())
+                with connection.makefile("rb") as replies:
+                    return [replies.readline() for _ in range(2)][1]
+
+        with concurrent.futures.ThreadPoolExecutor(4) as pool:
+            replies = list(pool.map(failure, range(4)))
+        # After a timeout, the node closes the connection.
+        assert any(reply.startswith(b"-BUSY") if scripts == "equal" else reply == b""
+                   for reply in replies), replies
+        assert node.ready() == (role == "reader" or scripts == "equal")
+        keep(cluster)
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("connections", [3, 30])
+def test_no_request_fails_on_a_ready_node_while_long_writes_saturate_it(three, connections):
+    """With few long writes, all other requests must succeed. With many, they may fail."""
+    command = long_command(three.leader(), 1)
+    end = time.monotonic() + 60
+
+    def send_long_writes():
+        while time.monotonic() < end:
+            with socket.create_connection(("127.0.0.1", three.leader().resp)) as connection:
+                connection.sendall(command)
+                connection.recv(100)
+
+    def readiness_after_failures(node, *words):
+        connection = redis.Connection(port=node.resp, socket_timeout=60)
+        readiness = []
+        while time.monotonic() < end:
+            try:
+                connection.send_command(*words)
+                connection.read_response()
+            except redis.RedisError:
+                readiness.append(node.client(30).get("/readyz").status)
+        return readiness
+
+    requests = [("GET", "n"), ("EVAL", "return redis.call('incr', 'n')", 0)]
+    requests += [("INCR", "n")] if connections > 3 else [("SET", "key", 1)]
+    with concurrent.futures.ThreadPoolExecutor(connections + 9) as pool:
+        load = [pool.submit(send_long_writes) for _ in range(connections)]
+        others = [pool.submit(readiness_after_failures, node, *words)
+                  for node in three.nodes.values() for words in requests]
+        assert {status for other in others for status in other.result()} == (
+            {503} if connections > 3 else set())
+        assert not any(each.result() for each in load)
 
 
 @pytest.mark.unsanitized
