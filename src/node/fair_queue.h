@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
 // FairQueue: decides whose waiting scripts the leader runs first, so that the slow scripts of one
-// user cannot starve those of the others.
+// user cannot starve those of the others. It also sorts a backlog of reads (queries.h).
 //
-// The algorithm is start-time fair queueing (Goyal, Vin and Cheng, 1996). Each flow has a finish
-// time on a virtual clock. A flow that has just run for 5 s is 5 s ahead of the clock, and goes
-// last until another flow has run for as long or has nothing left to run. So a flow can neither
-// save up unused time, nor be more than one command's time ahead.
+// The algorithm is weighted fair queueing with equal weights. Each flow has a finish time on a
+// virtual clock, and the flow whose next command would finish first runs first. Its time is
+// estimated from the flow's last one. So a fast flow goes before any number of slow ones, and busy
+// flows get equal time. An idle flow saves up no more time than that estimate.
 //
 // There are two levels of flows: users, and the different scripts of one user. The second level
 // protects an application from its own endless script, also in a cluster without users.

@@ -139,6 +139,10 @@ struct Options {
   Sender (*sender_of)(const state::BatchCommand& command) = [](const state::BatchCommand&) {
     return Sender();
   };
+  // Returns a hash that identifies the source of a query. If reads queue up, each such flow gets an
+  // equal share of the time.
+  uint32_t (*flow_of_query)(state::ServiceId service, std::string_view query) =
+      [](state::ServiceId, std::string_view) { return uint32_t{0}; };
   // The service, if any, whose reads stay available without a quorum. A replica that has had no
   // leader for a few seconds serves them from its own, possibly stale, state. This applies only to
   // reads with ReadMode::allows_minority.

@@ -1,6 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "node/queries.h"
 
+#include <algorithm>
+#include <iterator>
+#include <map>
+
 #include "base/limits.h"
 #include "base/mutant.h"
 #include "node/requests.h"
@@ -10,6 +14,8 @@ namespace {
 
 // The time that serving reads may take in one iteration of the event loop.
 constexpr Duration kServeTime = Duration::millis(3);
+// A backlog of reads is sorted at this interval. Sorting touches every waiting read.
+constexpr Duration kSortInterval = Duration::millis(100);
 // A read index request without a response is repeated after this time plus kReadRoundTrips round
 // trips. The retry gets a new id (read context), so that a late response to the old request is not
 // used for reads that arrived after that request.
@@ -122,16 +128,52 @@ bool Queries::serve_granted() {
   }
   const Instant begun = context_.clock.now();
   std::vector<WaitingRead> served = reads_.take_served(state_.applied());
+  if (backlog_ != nullptr && begun >= backlog_->sort_at) {
+    sort_backlog(served);
+    backlog_->sort_at = begun + kSortInterval;
+  }
+  Instant now = backlog_ == nullptr ? begun : context_.clock.now();  // nobody pays for sorting
   for (size_t done = 0; done < served.size();) {
+    const std::optional<uint32_t> flow = served[done].flow;
     serve(served[done]);
-    ++done;
-    if (done < served.size() && context_.clock.now() - begun >= kServeTime) {
+    if (++done == served.size()) {
+      break;
+    }
+    const Instant before = std::exchange(now, context_.clock.now());
+    if (backlog_ != nullptr && flow.has_value()) {
+      backlog_->fair_queue.charge({.user = *flow}, now - before);
+    }
+    if (now - begun >= kServeTime) {
       served.erase(served.begin(), served.begin() + static_cast<ptrdiff_t>(done));
       reads_.put_back(std::move(served), state_.applied());
+      if (backlog_ == nullptr) {
+        backlog_ = std::make_unique<Backlog>(Backlog{now + kSortInterval});
+      }
       return true;
     }
   }
+  backlog_.reset();
   return false;
+}
+
+// The reads of one flow keep their order. Among flows of equal rank, the shortest goes first.
+void Queries::sort_backlog(std::vector<WaitingRead>& reads) {
+  std::map<uint32_t, std::vector<WaitingRead>> flows;
+  for (WaitingRead& read : reads) {
+    if (!read.flow.has_value()) {
+      read.flow = context_.options.flow_of_query(read.service, read.body);
+    }
+    flows[*read.flow].push_back(std::move(read));
+  }
+  std::multimap<std::pair<FairQueue::Rank, size_t>, std::vector<WaitingRead>*> ranked;
+  for (auto& [flow, waiting] : flows) {
+    ranked.emplace(std::pair(backlog_->fair_queue.rank_of({.user = flow}), waiting.size()),
+                   &waiting);
+  }
+  reads.clear();
+  for (const auto& [rank, waiting] : ranked) {
+    std::ranges::move(*waiting, std::back_inserter(reads));
+  }
 }
 
 void Queries::serve(WaitingRead& read) {

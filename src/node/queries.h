@@ -7,13 +7,18 @@
 //   follower       after the leader has sent its commit index
 //   bounded        at once if the last read index is fresh enough, otherwise after a round
 //   eventual       at once, even while a log entry is only partly applied
+//
+// Reads are served in the order of their arrival. Only a lasting backlog is sorted by fair
+// queueing, so that one user with thousands of slow reads cannot make the others time out.
 #pragma once
 
+#include <memory>
 #include <optional>
 #include <utility>
 #include <vector>
 
 #include "node/cache_gate.h"
+#include "node/fair_queue.h"
 #include "node/group_log.h"
 #include "node/group_state.h"
 #include "node/reads.h"
@@ -66,6 +71,13 @@ class Queries {
   [[nodiscard]] bool has_granted() const { return reads_.has_granted(); }
 
  private:
+  // Exists while each call of serve_granted() runs out of time.
+  struct Backlog {
+    Instant sort_at;
+    FairQueue fair_queue = {};
+  };
+
+  void sort_backlog(std::vector<WaitingRead>& reads);
   // Returns an upper bound on how stale the local state is. Returns nothing if `mode` does not
   // allow a local read right now; the read then needs a read index first.
   [[nodiscard]] std::optional<Duration> staleness_for(state::ReadMode mode, Instant now) const;
@@ -78,6 +90,7 @@ class Queries {
   const GroupState& state_;
   CacheGate& gate_;
   Reads reads_;
+  std::unique_ptr<Backlog> backlog_;
 };
 
 }  // namespace quorate::node

@@ -26,6 +26,7 @@ struct WaitingRead {
   Instant begun;
   Instant deadline;
   NodeId keeper = {};  // the node that wants to cache the response; zero if there is none
+  std::optional<uint32_t> flow = {};  // see Options::flow_of_query; only set in a backlog
 };
 
 // A bound on a replica's staleness. `index` is a read index that was requested at the time `asked`.

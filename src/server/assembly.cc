@@ -157,6 +157,7 @@ node::Options node_options(const Config& config) {
   options.cache.rules.add(state::ServiceId::kKv, service::cache::kv_rule());
   options.costs = kv_costs();
   options.sender_of = sender_of;
+  options.flow_of_query = flow_of_query;
   return options;
 }
 

@@ -285,6 +285,23 @@ node::Sender sender_of(const state::BatchCommand& command) {
   return {static_cast<uint32_t>(user), static_cast<uint32_t>(hash64(script, user))};
 }
 
+// Redis commands belong to the flow of their user. If the user is unknown, each command name is a
+// flow, and so is each other kind of query.
+uint32_t flow_of_query(state::ServiceId service, std::string_view query) {
+  query = state::without_routing(query);
+  std::string_view name = query.substr(0, 1);
+  if (service == state::ServiceId::kKv && !query.empty() && is<kv::Run, kv::Query>(query)) {
+    const Result<kv::Query> decoded = kv::decode_query(query);
+    if (const kv::Run* const run = decoded.ok() ? std::get_if<kv::Run>(&*decoded) : nullptr) {
+      Reader reader(run->commands);
+      (void)reader.varint();  // the number of words
+      const redis::Command* const command = redis::find_command(reader.bytes());
+      name = !run->access.user.empty() || command == nullptr ? run->access.user : command->name;
+    }
+  }
+  return static_cast<uint32_t>(hash64(name, static_cast<uint64_t>(service)));
+}
+
 node::Costs kv_costs() {
   return {state::ServiceId::kKv, may_copy, copied_by, may_read_much, is_search, read_by};
 }

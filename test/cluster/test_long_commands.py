@@ -5,6 +5,7 @@ import concurrent.futures
 import contextlib
 import re
 import resource
+import select
 import shlex
 import shutil
 import signal
@@ -242,6 +243,36 @@ def test_a_read_does_not_wait_for_all_slow_reads_of_other_clients(directory, kee
             time.sleep(0.2)
             assert client.zcard("z") == 20_000
             assert slow_reads() - before <= 3
+        keep(cluster)
+
+
+@pytest.mark.parametrize("has_users", [True, False])
+def test_a_read_overtakes_a_backlog_of_slow_reads(directory, tmp_path, keep, has_users):
+    """The reads queue up behind a script. Each is just fast enough to be served as a query."""
+    count, members = 800, 6_000
+    settings = {**STEADY, **secured(tmp_path)} if has_users else ONE_PARTITION
+    with Cluster(directory, count=1, settings=settings) as cluster, contextlib.ExitStack() as stack:
+        node = cluster.nodes[1]
+        node.start()
+        cluster.wait(lambda: "" if node.ready() else "the node is not ready")
+        client = redis.Redis(port=node.resp, password=has_users and ROOT, socket_timeout=120)
+        client.zadd("z", {f"member-{number}": number for number in range(members)})
+        hello = f"AUTH {token_of(node, 'other', '--grant', 'reader')}" if has_users else "SELECT 0"
+        flood = [stack.enter_context(socket.create_connection(("127.0.0.1", node.resp)))
+                 for _ in range(count)]
+        for connection in flood:
+            connection.sendall(f"{hello}\r\n".encode())
+            assert connection.recv(100) == b"+OK\r\n"
+        flood.pop().sendall(b'EVAL_RO "while true do end" 0\r\n')
+        wait_for_line(cluster, node, " long_command group=1 command=eval_ro ")
+        answered = select.poll()
+        for connection in flood:
+            answered.register(connection, select.POLLIN)
+            connection.sendall(b"ZINTERCARD 2 z z\r\n")
+        time.sleep(0.2)
+        # With users, even the same command overtakes.
+        assert (client.zintercard(2, ["z", "z"]) if has_users else client.zcard("z")) == members
+        assert len(answered.poll(0)) < count * 3 / 4
         keep(cluster)
 
 
