@@ -87,3 +87,13 @@ def test_an_archive_with_the_skipped_command_gets_a_new_base(single, directory, 
     catch_up(single, tmp_path)
     keys = restored_keys(f"{directory}/target", tmp_path)
     assert keys[b"counter"] == b"2" and sorted(keys) == sorted(client_of(single).keys())
+
+
+def test_an_archive_that_ends_before_the_skipped_command_continues(single, directory, tmp_path):
+    catch_up(single, tmp_path)
+    skip_file = write_to_skip(single)
+    assert increment(single, "counter") == 1
+    restart(single, skip_file)
+    assert increment(single, "counter") == 2
+    catch_up(single, tmp_path)
+    assert restored_keys(f"{directory}/target", tmp_path) == {b"counter": b"2"}
