@@ -152,8 +152,10 @@ TEST_F(Crashes, no_snapshot_after_a_skip_begins_before_the_old_log_is_applied) {
   stop();
   ASSERT_TRUE(start().ok());
   Group& group = *node_->group(kGroup);
-  ASSERT_TRUE(run_until(Duration::seconds(2),
-                        [&] { return group.applied() >= entry_ && group.start_snapshot(); }));
+  for (int steps = 0; group.applied() < entry_ || !group.start_snapshot(); ++steps) {
+    ASSERT_LT(steps, 2'000'000);
+    world_.run_until(world_.now() + Duration::micros(1));
+  }
   EXPECT_GE(group.applied(), last);
 }
 
