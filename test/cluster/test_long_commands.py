@@ -16,7 +16,7 @@ import time
 import pytest
 import redis
 
-from cluster import BINARY, STEADY, Cluster
+from cluster import BINARY, IS_SANITIZED, STEADY, Cluster
 from test_dangerous import ROOT, secured, token_of
 
 ONE_PARTITION = {**STEADY, "cluster.partitions": 1}
@@ -46,7 +46,8 @@ def long_command(node, seconds=SECONDS, target="union"):
     client = client_of(node)
     client.zadd("z", {f"member-{number}": number for number in range(MEMBERS)})
     copies, took = 1, 0
-    while took < 0.05:
+    # A sanitizer adds a large fixed cost, which would distort a short probe.
+    while took < (0.2 if IS_SANITIZED else 0.05):
         copies *= 2
         begun = processor_seconds(node)
         # As a transaction, the probe has another name in the log.
@@ -305,20 +306,24 @@ def test_only_a_writers_scripts_that_time_out_make_a_node_unready(directory, tmp
         node.start()
         cluster.wait(lambda: "" if node.ready() else "the node is not ready")
         token = token_of(node, "other", "--grant", role)
-
-        def failure(number):
-            source = f"while true do end -- {number if scripts == 'different' else ''}"
-            with socket.create_connection(("127.0.0.1", node.resp)) as connection:
-                connection.sendall(f'AUTH {token}\r\nEVAL_RO "{source}" 0\r\n'.encode())
-                with connection.makefile("rb") as replies:
-                    return [replies.readline() for _ in range(2)][1]
-
-        with concurrent.futures.ThreadPoolExecutor(4) as pool:
-            replies = list(pool.map(failure, range(4)))
-        # After a timeout, the node closes the connection.
-        assert any(reply.startswith(b"-BUSY") if scripts == "equal" else reply == b""
-                   for reply in replies), replies
-        assert node.ready() == (role == "reader" or scripts == "equal")
+        with contextlib.ExitStack() as stack:
+            connections = [stack.enter_context(socket.create_connection(("127.0.0.1", node.resp)))
+                           for _ in range(4)]
+            for connection in connections:
+                connection.sendall(f"AUTH {token}\r\n".encode())
+                assert connection.recv(100) == b"+OK\r\n"
+            idle = connections
+            # Each connection repeats its script until a call fails without having run.
+            for _ in range(10):
+                for connection in idle:
+                    source = f"while true do end -- {'' if scripts == 'equal' else time.time_ns()}"
+                    connection.sendall(f'EVAL_RO "{source}" 0\r\n'.encode())
+                idle = select.select(connections, [], [], 60)[0]
+                if failures := {connection.recv(1_000)[:5] for connection in idle} - {b"-ERR "}:
+                    break
+            # After a timeout, the node closes the connection.
+            assert failures == {b"-BUSY" if scripts == "equal" else b""}
+            assert node.ready() == (role == "reader" or scripts == "equal")
         keep(cluster)
 
 
