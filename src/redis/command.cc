@@ -224,6 +224,9 @@ void Command::add_keys(Arguments arguments, KeyUses& uses) const {
                                                  : kReadWrite;
   const auto count = static_cast<int>(arguments.size());
   const int last = std::min(keys.last < 0 ? count + keys.last : keys.last, count - 1);
+  if (keys.last < 0 && uses.empty()) {
+    uses.reserve(arguments.size());  // growing to a million keys would block the event loop longer
+  }
   for (int at = keys.first; at > 0 && at <= last; at += keys.step) {
     uses.push_back({arguments[static_cast<size_t>(at)], needed});
   }
