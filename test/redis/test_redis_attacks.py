@@ -283,6 +283,8 @@ SEQUENCES = {
     "flush tracked keys": (TRACKED, [b"flushall"]),
     "stop tracking": (TRACKED, [b"client", b"tracking", b"off"]),
     "close a watcher": (batches([b"watch"], 1_000_000), [b"ping"]),
+    "repeat a histogram": ([[b"get", b"k"]] * 1_000,
+                           [b"latency", b"histogram", *[b"get"] * WORDS_MAX["handler"]]),
     "list all keys": (KEYS, [b"keys", b"*"]),
     "match long keys": (LONG_KEYS, [b"keys", b"*a" * 2_000 + b"b"]),
     "read a large set": (MEMBERS, [b"smembers", b"s"]),
