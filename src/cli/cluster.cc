@@ -100,7 +100,11 @@ std::string summary(const json::object& status) {
           "; replicas of the groups that it leads are at most " + std::to_string(lag) +
           " entries behind\n";
   // A halted group has no leader although its nodes are up. Its own message names the remedy.
-  const bool is_halted = text_at(status, "ready_why").find(" is halted ") != std::string::npos;
+  const auto reports_halt = [](const json::object& node) {
+    return text_at(node, "ready_why").find(" is halted ") != std::string::npos;
+  };
+  const bool is_halted =
+      reports_halt(status) || std::ranges::any_of(objects_at(status, "nodes"), reports_halt);
   const bool may_lack_nodes = !awaits_founders(status) && !(is_halted && all_are_up);
   if (led < groups.size() && ready != "yes" && may_lack_nodes) {
     text +=

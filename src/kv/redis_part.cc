@@ -45,9 +45,6 @@ constexpr uint64_t kStepsPerChange = 14;
 // Each record counts this many bytes against a command's memory budget, in addition to its key and
 // value. A constant is used because the real overhead differs between replicas.
 constexpr uint64_t kRecordOverheadBytes = 32;
-// A skipped command may have used up revisions, which clients have seen. The revision grows by this
-// much at a skip, so that none is issued twice. No command can make as many changes.
-constexpr uint64_t kRevisionsAfterSkip = 1'000'000'000;
 
 void reuse(std::string& buffer) {
   buffer.clear();
@@ -173,7 +170,8 @@ Answer RedisPart::run_query(const Run& query, Stamp now) {
 }
 
 Answer RedisPart::run(const Run& command, const ApplyContext& context) {
-  if (must_wait(command)) {
+  if (is_entry_full() || (keys_.spaces().is_eviction_behind() &&
+                          command.kind != Run::Kind::kEffects && command.may_grow())) {
     return Status(Reason::kOverloaded);
   }
   yielder_ = context.yielder;
@@ -243,11 +241,6 @@ Answer RedisPart::run(const Run& command, const ApplyContext& context) {
 }
 
 bool RedisPart::is_entry_full() const { return keys_.steps() > budget_.steps / kEntryStepsDivisor; }
-
-bool RedisPart::must_wait(const Run& run) const {
-  return is_entry_full() || (run.is_speculative && !rows_.skipped().none()) ||
-         (keys_.spaces().is_eviction_behind() && run.kind != Run::Kind::kEffects && run.may_grow());
-}
 
 uint64_t RedisPart::decompressed_by_compares(const Run& run, Stamp now) const {
   uint64_t bytes = 0;
@@ -384,18 +377,9 @@ redis::Outcome RedisPart::step(redis::Session& session, redis::Reply& reply) {
 // Only the leader runs a script, and it logs the script's writes and answer. Each replica calls
 // this function to apply those writes and return that answer. The writes are only valid for the
 // state and the timestamp that the leader used, so they are refused if either differs.
-//
-// If the operator has skipped a command, the state differs for the scripts that follow it in the
-// log. A script in a later entry proves that a leader had applied the command and carried on, so
-// that script has probably been acknowledged, and its writes are applied regardless. A script in
-// the same entry proves nothing, and must not leave writes that depend on the skipped command.
 Answer RedisPart::replay(const Run& effects, const ApplyContext& context) {
   const bool is_same = effects.digest == keys_.digest() && effects.at == context.at;
-  const bool is_marker = !is_same && is_skip_marker(effects);
-  const bool follows_skip = !rows_.skipped().none() &&
-                            context.index > rows_.skipped() + context.token_floor &&
-                            keys_.spaces().check_lives(effects.keyspace).ok();
-  if (!is_same && !is_marker && !follows_skip) {
+  if (!is_same) {
     return Status(Code::kUnavailable,
                   "the data changed after the command was executed speculatively; try again");
   }
@@ -407,29 +391,7 @@ Answer RedisPart::replay(const Run& effects, const ApplyContext& context) {
                          .level = effects.level,
                          .yielder = context.yielder};
   run_quietly(session, effects.commands);
-  if (is_marker && !rows_.skipped().none()) {
-    log_.reset(Revision(log_.revision().value() + kRevisionsAfterSkip));
-  }
   return kv::decode_answer(effects.answer);
-}
-
-// The marker has the form of a script's writes, because no quota can refuse those.
-std::string RedisPart::skip_marker(Index skipped) {
-  const std::string value = skipped.none() ? "" : std::to_string(skipped.value());
-  std::string commands;
-  redis::append_command(std::array<std::string_view, 3>{"_set", redis::kSkipSetting, value},
-                        commands);
-  std::string answer;
-  kv::encode(Answer(Ran()), answer);
-  std::string bytes;
-  kv::encode(Run{.kind = Run::Kind::kEffects, .commands = commands, .answer = answer}, bytes);
-  return bytes;
-}
-
-bool RedisPart::is_skip_marker(const Run& effects) {
-  Reader reader(effects.commands);
-  return effects.keyspace.none() && redis::read_command(reader, words_) && reader.done() &&
-         words_.size() == 3 && words_[0] == "_set" && words_[1] == redis::kSkipSetting;
 }
 
 void RedisPart::run_quietly(redis::Session& session, std::string_view commands) {
@@ -965,8 +927,7 @@ std::string RedisPart::expire_fields_command(Stamp now) const {
 // So while any node has subscriptions, this returns "immediately", and due_step() computes how long
 // to wait.
 Stamp RedisPart::next_due() const {
-  const bool has_work = rows_.has_garbage() || !rows_.listeners().empty() || is_eviction_due() ||
-                        !rows_.skipped().none();
+  const bool has_work = rows_.has_garbage() || !rows_.listeners().empty() || is_eviction_due();
   const std::optional<Eviction::Goal>& goal = rows_.eviction().goal();
   return has_work ? Stamp()
                   : std::min({rows_.next_pop_expiry(), keys_.fields_due().next(),
@@ -974,9 +935,6 @@ Stamp RedisPart::next_due() const {
 }
 
 DueStep RedisPart::due_step(Stamp now, const Heard& heard, uint64_t sweep_items) const {
-  if (!rows_.skipped().none()) {
-    return {skip_marker(Index())};
-  }
   DueStep step{.pause = std::min(rows_.next_pop_expiry(), now + kListenerSilenceMax) - now};
   Release release{.pop_ids = rows_.expired_pop_ids(now), .gives_back = true};
   if (!release.pop_ids.empty()) {

@@ -63,11 +63,6 @@ class RedisPart final : private Keys::Publisher {
   void speculate(std::string_view bytes, const ApplyContext& context, SpeculationResult& result,
                  const std::function<Answer(const Command&)>& apply);
   void end_speculation(Yielder* yielder);
-  // Returns the command that is applied in place of one that the operator has skipped in the log
-  // entry `skipped`. It raises the revision and sets a marker. The next leader removes the marker
-  // by logging skip_marker(Index()), as soon as it has applied the old entries. While the marker is
-  // set, no new script runs, and the logged writes of old scripts are applied unchecked.
-  [[nodiscard]] static std::string skip_marker(Index skipped);
 
   // ---- background work --------------------------------------------------------------------------
   [[nodiscard]] Answer run(const Release& command, const ApplyContext& context);
@@ -94,13 +89,10 @@ class RedisPart final : private Keys::Publisher {
   [[nodiscard]] Result<Ran> perform(const Run& run, redis::Session& session);
   void describe_wait(const redis::Blocked& blocked, Ran& ran);
   [[nodiscard]] bool is_entry_full() const;
-  // True if the command must be refused for now, and retried.
-  [[nodiscard]] bool must_wait(const Run& run) const;
   [[nodiscard]] uint64_t decompressed_by_compares(const Run& run, Stamp now) const;
   [[nodiscard]] bool conditions_hold(const Run& run, Stamp now) const;
   [[nodiscard]] redis::Outcome step(redis::Session& session, redis::Reply& reply);
   [[nodiscard]] Answer replay(const Run& effects, const ApplyContext& context);
-  [[nodiscard]] bool is_skip_marker(const Run& effects);
   void run_quietly(redis::Session& session, std::string_view commands);
 
   void add_unacked_pop(const Run& run, redis::Db db, std::string_view command);

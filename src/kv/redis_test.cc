@@ -7,7 +7,6 @@
 #include <vector>
 
 #include "base/prng.h"
-#include "kv/redis_part.h"
 #include "redis/rig_test.h"
 #include "testing/seed.h"
 
@@ -51,19 +50,6 @@ class KvRedis : public ::testing::Test {
     copy.check_invariants();
     EXPECT_EQ(copy.next_due(), state().next_due());
     return copy.digest();
-  }
-
-  // Returns the logged form of a script that ran after a write which the state will never get.
-  std::string effects_after_a_skipped_write() {
-    const std::string script = encoded({"eval", "return redis.call('incr', 'n')", "0"});
-    const ApplyContext context{.at = rig_.now, .index = Index(1'000)};
-    SpeculationResult result;
-    rig_.leader.begin_speculation();
-    rig_.leader.speculate(bytes_of(Put{.key = "skipped", .value = "1"}), context, result);
-    rig_.leader.speculate(bytes_of(kv::Run{.is_speculative = true, .commands = script}), context,
-                          result);
-    rig_.leader.end_speculation(nullptr);
-    return result.command;
   }
 
   redis::Rig rig_;
@@ -155,42 +141,6 @@ TEST_F(KvRedis, effects_that_meet_another_state_or_stamp_do_nothing) {
   rig_.now = context.at;
   EXPECT_EQ(rig_.apply(result.command), result.answer);
   EXPECT_EQ(rig_("get n"), "7");
-}
-
-TEST_F(KvRedis, after_a_skip_only_the_scripts_of_later_old_entries_are_applied_unchecked) {
-  const std::string effects = effects_after_a_skipped_write();
-  rig_.apply(RedisPart::skip_marker(Index(2)));  // the rig counts each command as an entry
-  EXPECT_EQ(code_of(rig_.apply(effects)), Code::kUnavailable);
-  EXPECT_EQ(code_of(rig_.apply(effects)), Code::kOk);
-  EXPECT_EQ(restored_digest(), state().digest());
-  EXPECT_EQ(tidy(), 1u);
-  EXPECT_EQ(code_of(rig_.apply(effects)), Code::kUnavailable);
-  EXPECT_EQ(rig_("get n"), "1");
-}
-
-TEST_F(KvRedis, no_new_script_runs_until_a_skip_has_ended) {
-  rig_.apply(RedisPart::skip_marker(Index(1)));
-  EXPECT_EQ(code_of(rig_.apply(effects_after_a_skipped_write())), Code::kResourceExhausted);
-  EXPECT_EQ(tidy(), 1u);
-  EXPECT_EQ(rig_("get n"), "_");
-  EXPECT_EQ(rig_.run({"eval", "return redis.call('incr', 'n')", "0"}), ":1\r\n");
-}
-
-TEST_F(KvRedis, a_skip_needs_no_quota_and_no_revision_is_issued_twice) {
-  rig_("set a 1");
-  rig_.apply(bytes_of(SetKeyspace{.revision = 1, .keys_max = 1, .bytes_max = 1}));
-  rig_.apply(RedisPart::skip_marker(Index(3)));
-  EXPECT_GT(state().revision().value(), redis::Budget().steps);
-  EXPECT_EQ(tidy(), 1u);
-}
-
-TEST_F(KvRedis, a_restored_cluster_also_refuses_the_scripts_of_the_skipped_entry) {
-  const std::string effects = effects_after_a_skipped_write();
-  const ApplyContext context{.at = rig_.now, .index = Index(1'007), .token_floor = 1'000};
-  std::string answer;
-  EXPECT_TRUE(rig_.leader.apply(RedisPart::skip_marker(Index(7)), context, nullptr));
-  EXPECT_TRUE(rig_.leader.apply(effects, context, &answer));
-  EXPECT_EQ(code_of(answer), Code::kUnavailable);
 }
 
 TEST_F(KvRedis, a_popped_element_goes_back_unless_its_hold_is_released) {

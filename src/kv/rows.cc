@@ -5,7 +5,6 @@
 
 #include "base/hash.h"
 #include "base/prng.h"
-#include "base/text.h"
 #include "redis/collection.h"
 #include "redis/messages.h"
 
@@ -110,18 +109,12 @@ bool Rows::derive(std::string_view key, std::string_view record, int64_t sign) {
     } else {
       eviction_.remove_policy(keyspace);
     }
-  } else if (is_meta_row(key, redis::MetaRows::kSettings) &&
-             key.substr(kMetaKindAt + 1) == redis::kSkipSetting &&
-             key.starts_with(redis::meta_rows_prefix(0))) {
-    uint64_t index = 0;
-    skipped_ = Index(sign > 0 && read_whole(record, index) ? index : 0);
   }
   return true;
 }
 
 void Rows::clear() {
   garbage_ = 0;
-  skipped_ = Index();
   unacked_pops_.clear();
   listeners_.clear();
   eviction_.clear();

@@ -147,8 +147,6 @@ class Rows {
   void clear();
 
   [[nodiscard]] bool has_garbage() const { return garbage_ > 0; }
-  // The value of redis::kSkipSetting, or none if it is not set.
-  [[nodiscard]] Index skipped() const { return skipped_; }
   [[nodiscard]] Stamp next_pop_expiry() const { return unacked_pops_.next(); }
   // The ids of up to kExpireItemsMax blocking pops that were not acknowledged in time, and whose
   // elements must therefore be put back.
@@ -172,7 +170,6 @@ class Rows {
   Table& table_;
   const ChangeLog& log_;
   uint64_t garbage_ = 0;
-  Index skipped_;
   std::map<uint64_t, Listener> listeners_;
   Eviction eviction_;
   Due unacked_pops_;

@@ -5,6 +5,7 @@
 #include <cstdint>
 #include <map>
 #include <optional>
+#include <set>
 #include <string_view>
 #include <vector>
 
@@ -15,6 +16,7 @@
 #include "env/net.h"
 #include "env/timer.h"
 #include "node/cluster_clock.h"
+#include "node/completion_mark.h"
 #include "node/fiber.h"
 #include "node/options.h"
 #include "raft/ready.h"
@@ -128,6 +130,8 @@ struct Context {
   // one group may do so at a time, so that another crash can be blamed on the right entry; see
   // crash_guard.h.
   std::optional<GroupId> applies_suspect;
+  std::set<CompletionMark*> completion_marks;  // one for each replica
+  std::vector<Skip> skips = options.skips;     // including the confirmations since the start
   // The time spent so far, in this iteration of the event loop, on serving reads immediately. Once
   // it exceeds a limit, further reads are queued for later iterations, so that a client with many
   // reads cannot block the node.

@@ -6,7 +6,12 @@
 namespace quorate::node {
 namespace {
 
-constexpr uint16_t kCrashesToHalt = 2;
+constexpr uint32_t kCrashesToHalt = 2;
+// This is added to the boot ID in CrashFile::valid_for. A release with another layout thus ignores
+// the file, and also invalidates it, which is necessary because it does not maintain our marks.
+constexpr uint64_t kCrashFileLayout = 1;
+// The value of CrashFile::valid_for after a clean stop. The file is then valid after a reboot too.
+constexpr uint64_t kValidForAnyBoot = UINT64_MAX - kCrashFileLayout;
 
 // The guard with which the signal handler notes a crash while an entry is being applied (see
 // CrashGuard::Scope). It is thread-local because a signal handler cannot be given arguments.
@@ -23,17 +28,20 @@ CrashFile::Record* crash_record_of(GroupId id, CrashFile* file) {
 // is memory-mapped. Unused records are left untouched, so that their pages stay clean and the
 // kernel need not write them to disk.
 void CrashFile::on_start(uint64_t current_boot) {
+  const bool is_synced = valid_for == kValidForAnyBoot;
+  const bool is_valid = is_synced || valid_for == current_boot + kCrashFileLayout;
   for (Record& record : groups) {
-    if (record.running == 0 && record.suspect == 0) {
+    if (record.running == 0 && record.suspect == 0 && record.mark.entry == 0) {
       continue;
     }
-    if (boot != current_boot) {
-      // The machine has rebooted. The file is never synced, so its contents cannot be trusted.
+    if (current_boot == 0 && !is_synced) {
+      record.mark = {};  // a reboot cannot be ruled out
+    }
+    if (!is_valid) {
       record = {};
     } else if (record.running != 0) {
       if (record.running != record.suspect) {
         record.suspect = record.running;
-        record.suspect_is_new = record.running_is_new;
         record.command = 0;
         record.crashes = 0;
       }
@@ -41,14 +49,18 @@ void CrashFile::on_start(uint64_t current_boot) {
       ++record.crashes;
     }
   }
-  boot = current_boot;
+  valid_for = current_boot + kCrashFileLayout;
 }
 
-void CrashFile::on_clean_stop() {
+void CrashFile::on_clean_stop(const Options::Sync& sync) {
   for (Record& record : groups) {
     if (record.crashes >= kCrashesToHalt) {
       record.crashes = kCrashesToHalt - 1;
     }
+  }
+  if (sync().ok()) {
+    valid_for = kValidForAnyBoot;
+    (void)sync();
   }
 }
 
@@ -61,17 +73,23 @@ CrashGuard::Scope::~Scope() { guard_in_scope = nullptr; }
 
 void CrashGuard::on_fatal_signal() {
   if (const CrashGuard* const guard = guard_in_scope; guard != nullptr && guard->record_) {
-    guard->set_running(Index(index_in_scope));
+    guard->record_->running = index_in_scope;
+    save_marks(guard->context_);
   }
 }
 
-void CrashGuard::set_running(Index index) const {
-  record_->running = index.value();
-  record_->running_is_new = watches(index) ? 0 : 1;
+void CrashGuard::save_marks(const Context& context) {
+  for (CompletionMark* const mark : context.completion_marks) {
+    mark->save();
+  }
 }
 
 CrashGuard::CrashGuard(GroupId id, Context& context, Index last)
-    : id_(id), context_(context), record_(crash_record_of(id, context.options.crash_file)) {
+    : id_(id),
+      context_(context),
+      record_(crash_record_of(id, context.options.crash_file)),
+      mark_(record_ == nullptr ? nullptr : &record_->mark) {
+  context.completion_marks.insert(&mark_);
   if (record_ != nullptr) {
     // SIGKILL runs no signal handler, so during log replay each entry is noted in the crash file
     // before it is applied. Continue that at least up to the entry suspected of the last crash.
@@ -79,11 +97,19 @@ CrashGuard::CrashGuard(GroupId id, Context& context, Index last)
     // is durable.
     watched_until_ = std::max(last, Index(record_->suspect));
   }
-  for (const CommandId& skipped : context.options.skipped) {
-    if (skipped.group == id) {
-      watched_until_ = std::max(watched_until_, skipped.index);
+  for (const Skip& skip : context.skips) {
+    if (skip.command.group == id) {
+      watched_until_ = std::max(watched_until_, skip.command.index);
     }
   }
+  if (!watches(mark_.entry())) {
+    mark_.erase_saved();  // otherwise the first new entry would have to write to the file
+  }
+}
+
+CrashGuard::~CrashGuard() {
+  stop_recording();
+  context_.completion_marks.erase(&mark_);
 }
 
 bool CrashGuard::must_wait(Index index) const {
@@ -95,15 +121,22 @@ bool CrashGuard::must_halt(Index index) const {
          !skips(index, record_->command);
 }
 
+std::optional<CommandId> CrashGuard::unconfirmed_skip(Index index) const {
+  for (const Skip& skip : context_.skips) {
+    if (!skip.is_confirmed && skip.command.group == id_ && skip.command.index == index) {
+      return skip.command;
+    }
+  }
+  return std::nullopt;
+}
+
 bool CrashGuard::skips(Index index, uint32_t command) const {
-  const std::vector<CommandId>& skipped = context_.options.skipped;
-  return std::ranges::find(skipped, CommandId{id_, index, command}) != skipped.end();
+  return std::ranges::count(context_.skips, Skip{{id_, index, command}, true}) != 0;
 }
 
 bool CrashGuard::must_step(Index index) const {
-  return is_suspect(index) ||
-         std::ranges::any_of(context_.options.skipped, [&](const CommandId& skipped) {
-           return skipped.group == id_ && skipped.index == index;
+  return is_suspect(index) || std::ranges::any_of(context_.skips, [&](const Skip& skip) {
+           return skip.command.group == id_ && skip.command.index == index;
          });
 }
 
@@ -112,7 +145,10 @@ void CrashGuard::record(Index index, uint32_t command) {
     return;
   }
   progress_ = Progress::kRecorded;
-  set_running(index);
+  record_->running = index.value();
+  if (index >= mark_.entry()) {
+    mark_.save();
+  }
   if (is_suspect(index)) {
     record_->command = command;
     context_.applies_suspect = id_;
@@ -130,7 +166,8 @@ void CrashGuard::on_pause(Index index, Instant now) {
 
 void CrashGuard::end_entry() {
   if (progress_ == Progress::kRecorded && record_->running == record_->suspect) {
-    *record_ = {};
+    record_->suspect = 0;
+    record_->crashes = 0;
     is_retrying_ = false;
   }
   stop_recording();
@@ -146,7 +183,20 @@ void CrashGuard::stop_recording() {
   }
 }
 
+void CrashGuard::on_halt(Instant now, std::optional<CommandId> awaited_skip) {
+  halted_at_ = now;
+  awaited_skip_ = awaited_skip;
+  mark_.save();
+}
+
 bool CrashGuard::begin_retry(Instant now) {
+  if (awaited_skip_.has_value()) {
+    const bool is_confirmed = skips(awaited_skip_->index, awaited_skip_->position);
+    if (is_confirmed) {
+      cancel_retry();
+    }
+    return is_confirmed;
+  }
   if (halted_at_ == Instant::never() || record_->crashes != kCrashesToHalt ||
       now - halted_at_ < kRetryAfter) {
     return false;

@@ -16,38 +16,42 @@
 // recorded until a crash, when the signal handler records the current entry. But SIGKILL runs no
 // handler, so two kinds of entries are recorded in advance: those that were already in the log when
 // the process started, and those that have been running for kLongEntry.
+//
+// The operator can ask to skip a command. The replica then halts before its entry until all
+// replicas have confirmed that they have never completed it (completion_mark.h).
 #pragma once
 
 #include <array>
 #include <cstdint>
+#include <optional>
 
 #include "base/hash.h"
 #include "base/ids.h"
 #include "base/time.h"
+#include "node/completion_mark.h"
 #include "node/context.h"
 
 namespace quorate::node {
 
-// The layout of a file that is mapped into memory and never synced, so it survives the death of the
-// process but not that of the machine. All zeros is a valid state. See docs/formats/directory.md.
+// The layout of a file that is mapped into memory. It is synced only at a start and at a clean
+// stop, so it survives the death of the process but not that of the machine. All zeros is a valid
+// state. See docs/formats/directory.md.
 struct CrashFile {
   struct Record {
     uint64_t running;  // the index of the entry that is being applied, or zero
     uint64_t suspect;  // the index of the entry that was being applied at the last crash, or zero
     uint32_t command;  // the position, within entry `suspect`, of the command that was started last
-    uint16_t crashes;  // the number of consecutive crashes while entry `suspect` was applied
-    // An entry is new if it arrived after the process had started. Any other entry is replayed, so
-    // an earlier process may have applied it and replied to its clients.
-    uint8_t running_is_new;
-    uint8_t suspect_is_new;  // refers to the first of the crashes
+    uint32_t crashes;  // the number of consecutive crashes while entry `suspect` was applied
+    CompletionMark::Position mark;
   };
 
   // Called at startup. If the previous process died while it was applying an entry, counts a crash
-  // for that entry. `current_boot` identifies the current boot of the machine (Options::boot).
+  // for that entry. `current_boot` identifies the current boot of the machine (Options::boot). The
+  // caller must sync the file before any entry is applied.
   void on_start(uint64_t current_boot);
-  void on_clean_stop();
+  void on_clean_stop(const Options::Sync& sync);
 
-  uint64_t boot;
+  uint64_t valid_for;  // derived from the boot ID, or a constant after a clean stop
   std::array<Record, kSlots + 1> groups;
 };
 
@@ -66,17 +70,19 @@ class CrashGuard {
   };
   // Records in the crash file which entry this thread is applying, if any. It is async-signal-safe.
   static void on_fatal_signal();
+  // Saves the completion marks of all groups. It is async-signal-safe.
+  static void save_marks(const Context& context);
 
   // `last` is the last index of the replica's log. Any entry up to `last` may have crashed the
   // previous process, so it is recorded in the crash file while it is being applied.
   CrashGuard(GroupId id, Context& context, Index last);
-  ~CrashGuard() { stop_recording(); }
+  ~CrashGuard();
   CrashGuard(const CrashGuard&) = delete;
   CrashGuard& operator=(const CrashGuard&) = delete;
 
   // Returns true if the entry may have crashed the previous process, or may contain a command that
   // the operator wants skipped. Before applying such an entry, the caller must call must_wait(),
-  // must_halt(), skips(), must_step() and record().
+  // unconfirmed_skip(), must_halt(), skips(), must_step() and record().
   [[nodiscard]] bool watches(Index index) const { return index <= watched_until_; }
 
   // ---- before each part of a watched entry ------------------------------------------------------
@@ -85,7 +91,10 @@ class CrashGuard {
   // blamed on the right entry.
   [[nodiscard]] bool must_wait(Index index) const;
   [[nodiscard]] bool must_halt(Index index) const;
-  // True if the operator has asked to skip this command (Options::skipped).
+  // Returns a command of this entry that the operator wants skipped, but about which the replicas
+  // have not agreed yet.
+  [[nodiscard]] std::optional<CommandId> unconfirmed_skip(Index index) const;
+  // True if the replicas have agreed to skip this command.
   [[nodiscard]] bool skips(Index index, uint32_t command) const;
   // True if the entry must be applied one command at a time, either to find out which command
   // crashes the node, or to leave out a command that the operator wants skipped.
@@ -94,7 +103,11 @@ class CrashGuard {
 
   // ---- after each part of any entry -------------------------------------------------------------
   void on_pause(Index index, Instant now);
-  void on_applied() {
+  void on_applied(Index index) {
+    mark_.advance({index.value() + 1, 0});
+    if (index >= watched_until_) {
+      mark_.erase_saved();
+    }
     if (progress_ != Progress::kNone) [[unlikely]] {
       end_entry();
     }
@@ -104,19 +117,27 @@ class CrashGuard {
   void stop_recording();
 
   // ---- the halt ---------------------------------------------------------------------------------
-  void on_halt(Instant now) { halted_at_ = now; }
+  // `awaited_skip` is set if the replica halts because of unconfirmed_skip().
+  void on_halt(Instant now, std::optional<CommandId> awaited_skip);
+  [[nodiscard]] const std::optional<CommandId>& awaited_skip() const { return awaited_skip_; }
   // Cancels the automatic retry. Called when the replica halts for a reason other than crashes,
   // which a retry would not fix.
-  void cancel_retry() { halted_at_ = Instant::never(); }
+  void cancel_retry() {
+    halted_at_ = Instant::never();
+    awaited_skip_.reset();
+  }
   // Returns true if the halted replica should now make its one automatic retry of the entry that
-  // crashed the node.
+  // crashed the node, or if the skip that it waits for has been confirmed.
   [[nodiscard]] bool begin_retry(Instant now);
-  // Returns the time at which repeated crashes halted the replica, or never() if it is not halted
-  // for that reason.
+  // Returns the time at which repeated crashes or an unconfirmed skip halted the replica, or
+  // never() if it is not halted for these reasons.
   [[nodiscard]] Instant halted_at() const { return halted_at_; }
   // Returns which entry and command crashed the node, and how often. REQUIRES: must_halt() has
   // returned true.
   [[nodiscard]] const CrashFile::Record& crashes() const { return *record_; }
+
+  [[nodiscard]] CompletionMark& mark() { return mark_; }
+  [[nodiscard]] const CompletionMark& mark() const { return mark_; }
 
  private:
   enum class Progress : uint8_t { kNone, kPaused, kRecorded };
@@ -124,7 +145,6 @@ class CrashGuard {
   [[nodiscard]] bool is_suspect(Index index) const {
     return record_ != nullptr && record_->suspect == index.value();
   }
-  void set_running(Index index) const;
   void end_entry();
 
   Index watched_until_;
@@ -133,8 +153,10 @@ class CrashGuard {
   const GroupId id_;
   Context& context_;
   CrashFile::Record* const record_;  // null if the node has no CrashFile
-  Instant paused_at_;                // when the current entry first yielded to the event loop
+  CompletionMark mark_;
+  Instant paused_at_;  // when the current entry first yielded to the event loop
   Instant halted_at_ = Instant::never();
+  std::optional<CommandId> awaited_skip_;
 };
 
 }  // namespace quorate::node

@@ -29,13 +29,20 @@ class Crashes : public OneNode {
     entry_ = node_->group(kGroup)->applied();
   }
 
+  // Stops the node, and leaves the file as SIGKILL would.
+  void kill() {
+    const auto before = std::make_unique<CrashFile>(*file_);
+    stop();
+    *file_ = *before;
+  }
   // Restarts the node with the file that a process leaves behind if it dies in this entry.
   void crash_in(Index index) {
-    const CrashFile::Record before = file_->groups[kGroup.value()];
-    stop();
-    file_->groups[kGroup.value()] = before;
+    kill();
     file_->groups[kGroup.value()].running = index.value();
     ASSERT_TRUE(start().ok());
+  }
+  [[nodiscard]] bool may_skip(Index index, uint32_t position = 0) const {
+    return node_->group(kGroup)->check_never_completed({kGroup, index, position}).ok();
   }
   [[nodiscard]] bool halts() {
     run_for(Duration::seconds(2));
@@ -55,6 +62,7 @@ class Crashes : public OneNode {
 TEST_F(Crashes, an_ordinary_entry_does_not_touch_the_file) {
   file_->groups[kGroup.value()].running = 12'345;
   ASSERT_TRUE(put("d", "set").ok());
+  EXPECT_EQ(file_->groups[kGroup.value()].mark.entry, 0u);
   EXPECT_EQ(file_->groups[kGroup.value()].running, 12'345u);
 }
 
@@ -89,20 +97,100 @@ TEST_F(Crashes, two_crashes_halt_the_group_until_it_retries_by_itself) {
   EXPECT_EQ(get("c"), "set");
 }
 
-TEST_F(Crashes, a_halt_says_if_the_crashes_began_during_a_replay) {
-  // crash_in() only sets the index. The flag must come from a real replay, which has to clear it.
-  stop();
-  file_->groups[kGroup.value()].running_is_new = 1;
-  ASSERT_TRUE(start().ok());
-  EXPECT_FALSE(halts());
+TEST_F(Crashes, a_halt_says_if_the_command_cannot_be_skipped) {
   crash_in(entry_);
   crash_in(entry_);
   ASSERT_TRUE(halts());
-  EXPECT_TRUE(says("began during a replay"));
+  EXPECT_TRUE(says("cannot be skipped"));
+}
+
+TEST_F(Crashes, a_clean_stop_keeps_the_completion_mark_across_a_reboot) {
+  stop();
+  ++options_.boot;
+  ASSERT_TRUE(start().ok());
+  EXPECT_FALSE(may_skip(entry_, 2));
+  EXPECT_TRUE(may_skip(entry_.next()));
+}
+
+TEST_F(Crashes, a_saved_mark_never_stays_below_a_later_write) {
+  const auto durable = std::make_shared<CrashFile>();
+  options_.sync_crash_file = [this, durable] {
+    *durable = *file_;
+    return Status::success();
+  };
+  for (const bool is_power_cut : {false, true, false, true}) {
+    stop();
+    ASSERT_TRUE(start().ok());
+    ASSERT_TRUE(put("d", "set").ok());
+    const Index written = node_->group(kGroup)->applied();
+    if (is_power_cut) {
+      *file_ = *durable;
+      ++options_.boot;
+    }
+    kill();
+    ASSERT_TRUE(start().ok());
+    EXPECT_FALSE(may_skip(written)) << is_power_cut;
+    EXPECT_FALSE(halts());
+  }
+}
+
+TEST_F(Crashes, a_mark_is_ignored_after_a_reboot_or_another_release) {
+  for (const uint64_t valid_for : {options_.boot + 100, options_.boot}) {
+    stop();
+    file_->valid_for = valid_for;
+    file_->groups[kGroup.value()].mark = {entry_.value(), 0};
+    ASSERT_TRUE(start().ok());
+    EXPECT_FALSE(may_skip(entry_));
+  }
+}
+
+TEST_F(Crashes, a_crash_inside_an_entry_protects_the_commands_that_have_a_response) {
+  const auto at_crash = std::make_unique<CrashFile>();
+  for (const std::string_view key : {"d", "e", "f"}) {
+    kv_->write(kv::Put{.key = key, .value = "set"}, {}, [&, key](const auto&, const auto&) {
+      if (key == "e") {
+        CrashGuard::on_fatal_signal();
+        *at_crash = *file_;
+      }
+    });
+  }
+  run_for(Duration::millis(100));
+  stop();
+  *file_ = *at_crash;
+  ASSERT_TRUE(start().ok());
+  EXPECT_FALSE(may_skip(entry_.next(), 1));
+  EXPECT_TRUE(may_skip(entry_.next(), 2));
+  // Once a replay has completed the last command, it is protected too.
+  EXPECT_FALSE(halts());
+  kill();
+  ASSERT_TRUE(start().ok());
+  EXPECT_FALSE(may_skip(entry_.next(), 2));
+}
+
+TEST_F(Crashes, a_command_before_a_change_of_members_cannot_be_skipped) {
+  kv_->write(kv::Put{.key = "d", .value = "set"}, {}, [](const auto&, const auto&) {});
+  Group& group = *node_->group(kGroup);
+  group.work(clock_->now());
+  ASSERT_EQ(group.raft().last_index(), entry_.next());
+  EXPECT_TRUE(may_skip(entry_.next()));
+  ASSERT_TRUE(group.propose_config({{{raft::ChangeKind::kAddLearner, NodeId(2)}}}).ok());
+  EXPECT_FALSE(may_skip(entry_.next()));
+}
+
+TEST_F(Crashes, a_replica_waits_until_a_skip_is_confirmed) {
+  options_.skips = {{{kGroup, entry_, 1}, false}};
+  stop();
+  ASSERT_TRUE(start().ok());
+  run_for(CrashGuard::kRetryAfter);
+  ASSERT_TRUE(halts());
+  node_->replicas().confirm_skip({kGroup, entry_, 1});
+  EXPECT_FALSE(halts());
+  EXPECT_NE(get("b"), "set");
+  EXPECT_EQ(get("c"), "set");
 }
 
 TEST_F(Crashes, a_command_is_not_skipped_unless_a_copy_is_saved) {
-  options_.skipped = {{kGroup, entry_, 1}};
+  options_.skips = {{{kGroup, entry_, 1}, true}};
   options_.save_command = [](const CommandId&, const state::BatchCommand&) {
     return Status(Code::kResourceExhausted, "the disk is full");
   };
@@ -110,7 +198,7 @@ TEST_F(Crashes, a_command_is_not_skipped_unless_a_copy_is_saved) {
   ASSERT_TRUE(start().ok());
   ASSERT_TRUE(halts());
   EXPECT_TRUE(says("the disk is full"));
-  options_.skipped.clear();
+  options_.skips.clear();
   stop();
   ASSERT_TRUE(start().ok());
   EXPECT_FALSE(halts());
@@ -130,7 +218,7 @@ TEST_F(Crashes, three_crashes_halt_the_group_until_a_clean_restart) {
 }
 
 TEST_F(Crashes, a_skipped_command_leaves_the_others_of_its_entry_and_stays_skipped) {
-  options_.skipped = {{kGroup, entry_, 1}};
+  options_.skips = {{{kGroup, entry_, 1}, true}};
   for (int starts = 0; starts < 2; ++starts) {
     stop();
     ASSERT_TRUE(start().ok());
@@ -138,37 +226,20 @@ TEST_F(Crashes, a_skipped_command_leaves_the_others_of_its_entry_and_stays_skipp
     EXPECT_EQ(get("a"), "set");
     EXPECT_NE(get("b"), "set");
     EXPECT_EQ(get("c"), "set");
-    options_.skipped.clear();
+    options_.skips.clear();
   }
-}
-
-TEST_F(Crashes, no_snapshot_after_a_skip_begins_before_the_old_log_is_applied) {
-  for (int count = 0; count < 20; ++count) {
-    ASSERT_TRUE(put("d", "set").ok());
-  }
-  const Index last = node_->group(kGroup)->applied();
-  options_.skipped = {{kGroup, entry_, 1}};
-  options_.apply_step_bytes = 1;
-  stop();
-  ASSERT_TRUE(start().ok());
-  Group& group = *node_->group(kGroup);
-  for (int steps = 0; group.applied() < entry_ || !group.start_snapshot(); ++steps) {
-    ASSERT_LT(steps, 2'000'000);
-    world_.run_until(world_.now() + Duration::micros(1));
-  }
-  EXPECT_GE(group.applied(), last);
 }
 
 TEST_F(Crashes, groups_apply_their_suspects_one_after_the_other) {
   Context context(*clock_, *timer_, options_);
   file_->groups[2].suspect = file_->groups[3].suspect = 5;
   CrashGuard first(GroupId(2), context, Index());
-  const CrashGuard second(GroupId(3), context, Index());
+  CrashGuard second(GroupId(3), context, Index());
   first.record(Index(5), 0);
   EXPECT_FALSE(first.must_wait(Index(5)));
   EXPECT_FALSE(second.must_wait(Index(4)));
   EXPECT_TRUE(second.must_wait(Index(5)));
-  first.on_applied();
+  first.on_applied(Index(5));
   EXPECT_FALSE(second.must_wait(Index(5)));
 }
 

@@ -41,33 +41,6 @@ state::BatchCommand command_at(const raft::Entry& entry, uint32_t position) {
   return {};
 }
 
-// Saves the commands of an entry that fail after an earlier command was skipped. A condition on a
-// revision, for example, may have been true when the entry was first applied and acknowledged.
-class FailureSaver final : public state::AnswerSink {
- public:
-  FailureSaver(const Options& options, GroupId group, const raft::Entry& entry,
-               state::ServiceId service)
-      : options_(options), group_(group), entry_(entry), service_(service) {}
-
-  void on_answer(size_t ordinal, const Status&, std::string_view answer) override {
-    while (read_ <= ordinal && reader_.next(command_)) {
-      ++read_;
-    }
-    if (command_.service == service_ && options_.has_failed(service_, answer)) {
-      (void)options_.save_command({group_, entry_.index, static_cast<uint32_t>(ordinal)}, command_);
-    }
-  }
-
- private:
-  const Options& options_;
-  const GroupId group_;
-  const raft::Entry& entry_;
-  const state::ServiceId service_;
-  state::BatchReader reader_{entry_.payload.view()};
-  state::BatchCommand command_;
-  size_t read_ = 0;  // the number of commands that reader_ has returned
-};
-
 }  // namespace
 
 Group::Group(GroupId id, uint64_t birth, const raft::Options& options, ReplicaState state,
@@ -87,7 +60,9 @@ Group::Group(GroupId id, uint64_t birth, const raft::Options& options, ReplicaSt
       state_check_(log_.commit()),
       taker_({context_, storage_, {turns_, *this}, log_, state_}, sender_),
       sender_({context_, storage_, {turns_, *this}, log_, state_}, taker_),
-      installer_({context_, storage_, {turns_, *this}, log_, state_}, taker_, *this) {}
+      installer_({context_, storage_, {turns_, *this}, log_, state_}, taker_, *this) {
+  state_.slices().report_to(guard_.mark());
+}
 
 // A long command may be paused halfway. Abort it first, because it holds references to its log
 // entry and to the Speculation, which are destroyed with the group's members.
@@ -309,6 +284,9 @@ void Group::handle_readys(Instant now) {
 void Group::handle(raft::Ready& ready, Instant now) {
   log_.carry_out(ready);
   for (const raft::ReadReady& read : ready.reads) {
+    if (read.ok) {
+      guard_.mark().learn(std::max(read.index, log_.commit()));
+    }
     queries_.on_round(read);
   }
   if (!ready.log_reads.empty()) {
@@ -334,7 +312,22 @@ void Group::handle(raft::Ready& ready, Instant now) {
     }
   }
   if (ready.role_changed || ready.config_changed) {
+    learn_completion_mark(now);
     owner_.on_group_changed(*this);
+  }
+}
+
+// An earlier process can only have applied committed entries, but they need not be in this node's
+// log. A leader has all of them. A follower starts an empty read to get a read index (see
+// handle()).
+void Group::learn_completion_mark(Instant now) {
+  constexpr Duration kTimeout = Duration::seconds(1);
+  if (leads()) {
+    guard_.mark().learn(raft().last_index());
+  } else if (guard_.mark().wants_to_learn() && !raft().leader().none()) {
+    const auto ignore = [](const Status&, std::string_view, const state::Origin&) {};
+    queries_.add({state::ServiceId::kNode, {}, ignore, now, now + kTimeout},
+                 {state::Consistency::kFollower, {}});
   }
 }
 
@@ -509,8 +502,7 @@ bool Group::apply(Instant now) {
 // part of the entry is still to be applied.
 bool Group::apply_entry(const raft::Entry& entry) {
   const bool is_watched = guard_.watches(entry.index) && entry.kind == raft::EntryKind::kCommand;
-  if (is_watched && state_.is_between_entries() && guard_.must_halt(entry.index)) {
-    halt_after_crashes(entry);
+  if (is_watched && state_.is_between_entries() && halt_before(entry)) {
     return false;
   }
   const CrashGuard::Scope scope(guard_, entry.index);
@@ -526,7 +518,7 @@ bool Group::apply_entry(const raft::Entry& entry) {
     guard_.on_pause(entry.index, context_.now);
     return false;
   }
-  guard_.on_applied();
+  guard_.on_applied(entry.index);
   ++context_.counters.entries_applied;
   expiry_.on_entry();
   compare_state();
@@ -537,16 +529,12 @@ bool Group::apply_entry(const raft::Entry& entry) {
 }
 
 // Applies an entry that may have crashed the node before. The crash guard records which command is
-// running, so that another crash can be traced to it. Commands in Options::skipped are left out.
+// running, so that another crash can be traced to it. Skipped commands are left out.
 // The entry's other commands must still be applied, because clients may already have been told that
 // they succeeded.
 Status Group::apply_watched(const raft::Entry& entry, state::AnswerSink* proposers) {
   while (!state_.is_occupied() && guard_.skips(entry.index, state_.next_command())) {
     RETURN_IF_ERROR(skip_command(entry));
-  }
-  std::optional<FailureSaver> saver;
-  if (skipped_service_.has_value() && proposers == nullptr) {
-    proposers = &saver.emplace(context_.options, id(), entry, *skipped_service_);
   }
   guard_.record(entry.index, state_.next_command());
   state_.slices().set_stepping(guard_.must_step(entry.index));
@@ -563,19 +551,38 @@ Status Group::skip_command(const raft::Entry& entry) {
     return saved.status().saying("cannot save the command before skipping it: " +
                                  saved.status().message());
   }
-  if (const std::string body = context_.options.replacement_of(command, entry.index);
-      !body.empty()) {
-    state::BatchWriter batch;
-    batch.add({.service = command.service, .body = body});
-    RETURN_IF_ERROR(state_.machine().apply(batch.build(), {state_.stamp(), entry.index}, nullptr));
-  }
-  skipped_service_ = command.service;
   state_.skip_command();
-  // With a snapshot, a new replica never sees this entry. But a restart from a snapshot would not
-  // save the commands that fail afterwards, so all old entries must be applied first.
-  taker_.postpone_until(log_.raft().last_index());
-  taker_.request();
+  taker_.request();  // with a snapshot, a new replica never sees this entry
   return Status::success();
+}
+
+Status Group::check_never_completed(const CommandId& command) const {
+  const auto refusal = [](const char* why) { return Status(Code::kPreconditionFailed, why); };
+  if (!guard_.mark().is_known()) {
+    return refusal(
+        "may have completed the command before it was killed, lost power or lost its data");
+  }
+  if (applied() >= command.index ||
+      guard_.mark().may_have_completed({command.index.value(), command.position})) {
+    return refusal("may have completed the command earlier");
+  }
+  if (raft().config_index() > command.index) {
+    return refusal("cannot rule out that a former member of the group has completed the command");
+  }
+  return Status::success();
+}
+
+bool Group::halt_before(const raft::Entry& entry) {
+  const std::optional<CommandId> skip = guard_.unconfirmed_skip(entry.index);
+  if (skip.has_value()) {
+    halt("command " + skip->text() + " is not skipped until all replicas have agreed");
+  } else if (guard_.must_halt(entry.index)) {
+    halt_after_crashes(entry);
+  } else {
+    return false;
+  }
+  guard_.on_halt(context_.now, skip);
+  return true;
 }
 
 void Group::halt_after_crashes(const raft::Entry& entry) {
@@ -590,11 +597,10 @@ void Group::halt_after_crashes(const raft::Entry& entry) {
   const Result<std::string> saved = context_.options.save_command(suspect, command);
   why += saved.ok() ? "; the command is saved in the file " + *saved + " in the data directory"
                     : "; cannot save the command: " + saved.status().message();
-  if (record.suspect_is_new == 0) {
-    why += ". The crashes began during a replay, so the node may have completed the command before";
+  if (const Status status = check_never_completed(suspect); !status.ok()) {
+    why += ". It cannot be skipped, because this node " + status.message();
   }
   halt(why);
-  guard_.on_halt(context_.now);
 }
 
 // Resumes a replica that halted because an entry crashed the node repeatedly. This is safe: the
@@ -636,6 +642,7 @@ void Group::stop_work() {
 void Group::on_restored(const raft::SnapshotMeta& meta, Stamp stamp, const Status& restored) {
   const Instant now = context_.clock.now();
   state_.jump_to({meta.index, stamp}, now);
+  guard_.on_applied(meta.index);
   state_.forget_replay_time();
   expiry_.on_restored();
   log_.raise_commit(meta.index);
@@ -665,6 +672,7 @@ void Group::on_state_mark(const StateMark& mark, NodeId from) {
   if (leads() || mark.term != raft().term() || raft().leader() != from) {
     return;
   }
+  learn_completion_mark(context_.now);  // in case the first attempt has failed
   if (!state_check_.expect(mark)) {
     return owner_.on_diverged(*this);
   }

@@ -188,8 +188,11 @@ class Group final : public Ticked, private SnapshotInstaller::Owner {
   // for the operator.
   void halt(const std::string& why);
   // A replica halts at a log entry that has crashed the node, to avoid a crash loop. This resumes
-  // the replica if its automatic retry is due, and returns true if it did.
+  // the replica if its automatic retry is due or its skip is confirmed, and returns true if it did.
   [[nodiscard]] bool retry_after_crashes(Instant now);
+  // Succeeds only if this node has never completed the command, and no former member of the group
+  // can have. The message of an error has this node as its implicit subject.
+  [[nodiscard]] Status check_never_completed(const CommandId& command) const;
   // Takes a snapshot soon, so that the log before it can be dropped.
   void request_snapshot();
   // Starts a snapshot now, if that is possible. Returns true if the group is writing one.
@@ -257,6 +260,9 @@ class Group final : public Ticked, private SnapshotInstaller::Owner {
   [[nodiscard]] bool apply_entry(const raft::Entry& entry);
   [[nodiscard]] Status apply_watched(const raft::Entry& entry, state::AnswerSink* proposers);
   [[nodiscard]] Status skip_command(const raft::Entry& entry);
+  // Halts the replica if the entry must not be applied now, and returns true if it did.
+  [[nodiscard]] bool halt_before(const raft::Entry& entry);
+  void learn_completion_mark(Instant now);
   void halt_after_crashes(const raft::Entry& entry);
   void compare_state();
   void stop_work() override;
@@ -273,7 +279,6 @@ class Group final : public Ticked, private SnapshotInstaller::Owner {
   GroupLog log_;
   GroupState state_;
   CrashGuard guard_;
-  std::optional<state::ServiceId> skipped_service_;  // set once this process has skipped a command
   const std::unique_ptr<CacheGate> gate_;
   Expiry expiry_;
   Queries queries_;

@@ -17,6 +17,7 @@
 #include "base/mutant.h"
 #include "base/time.h"
 #include "env/steady_clock.h"
+#include "node/completion_mark.h"
 #include "node/context.h"
 #include "node/fiber.h"
 #include "raft/types.h"
@@ -76,6 +77,13 @@ class Slices final : public state::Pace, private state::Yielder, private Fiber::
   // While this is set, the time slice ends after each command, so commands are applied one by one.
   // The crash guard (crash_guard.h) uses this to find out which command crashes the node.
   void set_stepping(bool is_stepping) { is_stepping_ = is_stepping; }
+  // From now on, each completed command advances `mark`.
+  void report_to(CompletionMark& mark) { mark_ = &mark; }
+  void on_completed(Index entry, uint32_t position) override {
+    if (mark_ != nullptr) {
+      mark_->advance({entry.value(), position + 1});
+    }
+  }
   // Starts or resumes `work`. Returns true if the work has finished, and false if it has paused
   // because the time slice is over. Work that finishes after a pause also ends the current time
   // slice, so that waiting reads are served before the next long command starts.
@@ -94,6 +102,7 @@ class Slices final : public state::Pace, private state::Yielder, private Fiber::
   [[nodiscard]] bool has_time() const { return context_.clock.now() < end_; }
 
   Context& context_;
+  CompletionMark* mark_ = nullptr;
   Instant end_;
   Instant paused_since_;
   uint32_t yield_points_ = 0;  // calls of maybe_yield() in this slice

@@ -40,6 +40,7 @@ Result<std::unique_ptr<Node>> Node::open(const World& world, const Options& opti
   std::unique_ptr<Node> node(new Node(world, options));
   RETURN_IF_ERROR(recover(world, {node->context_, node->storage_, node->replicas_, node->founding_,
                                   node->turns_, node->ticks_}));
+  RETURN_IF_ERROR(options.sync_crash_file());
   node->is_restarted_ = node->identity().established;
   store_program(world.disk, options.program);
   world.net.set_handler(node.get());
@@ -80,7 +81,8 @@ Node::Node(const World& world, Options settings)
 Node::~Node() {
   shut_down();
   if (options_.crash_file != nullptr) {
-    options_.crash_file->on_clean_stop();
+    CrashGuard::save_marks(context_);
+    options_.crash_file->on_clean_stop(options_.sync_crash_file);
   }
 }
 

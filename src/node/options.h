@@ -16,6 +16,7 @@
 #include "coherence/rules.h"
 #include "raft/types.h"
 #include "state/batch.h"
+#include "state/command_id.h"
 #include "state/machine.h"
 #include "wal/wal.h"
 
@@ -75,18 +76,13 @@ struct Sender {
 
 struct CrashFile;
 
-// Identifies a command in the log of a group.
-struct CommandId {
-  GroupId group;
-  Index index;
-  uint32_t position = 0;  // the command's position within its log entry, counted from zero
+using state::CommandId;
 
-  // "GROUP-INDEX-POSITION"
-  [[nodiscard]] std::string text() const {
-    return std::to_string(group.value()) + "-" + std::to_string(index.value()) + "-" +
-           std::to_string(position);
-  }
-  bool operator==(const CommandId&) const = default;
+// A committed command that the operator wants skipped, because it crashes the nodes.
+struct Skip {
+  CommandId command;
+  bool is_confirmed = false;  // true once it is certain that no replica has completed the command
+  bool operator==(const Skip&) const = default;
 };
 
 struct Options {
@@ -155,21 +151,15 @@ struct Options {
   // The file that counts how often applying a log entry has crashed the node (crash_guard.h). It
   // must outlive the node. Null turns the counting off.
   CrashFile* crash_file = nullptr;
-  // Committed commands that the operator has chosen to skip, because they crash the node. All
-  // replicas of a group must skip the same commands.
-  std::vector<CommandId> skipped;
-  Stamp skipped_at;  // when the operator made the latest of these choices
-  // Returns a command of the same service that is applied in place of a skipped one, or an empty
-  // string if none is needed.
-  std::string (*replacement_of)(const state::BatchCommand& skipped, Index index) =
-      [](const state::BatchCommand&, Index) { return std::string(); };
-  // Tells whether an answer means that a command was refused, or that its condition was false.
-  bool (*has_failed)(state::ServiceId service, std::string_view answer) =
-      [](state::ServiceId, std::string_view) { return false; };
+  // Makes crash_file durable.
+  using Sync = std::function<Status()>;
+  Sync sync_crash_file = [] { return Status::success(); };
+  // The node never applies these commands. Each must be listed only once.
+  std::vector<Skip> skips;
   // Names a command in messages for the operator. May be null.
   std::string (*name_of_command)(const state::BatchCommand& command) = nullptr;
-  // Durably saves a command that has halted its group, is about to be skipped, or has failed after
-  // a skipped one. Returns the name of the file. A command is not skipped unless this succeeds.
+  // Durably saves a command that has halted its group or is about to be skipped, and returns the
+  // name of the file. A command is not skipped unless this succeeds.
   using Save = std::function<Result<std::string>(const CommandId&, const state::BatchCommand&)>;
   Save save_command = [](const CommandId&, const state::BatchCommand&) { return std::string(); };
   // Reports the progress of startup while Node::open() blocks. `step` is a string literal that

@@ -281,6 +281,10 @@ void Replicas::replace_diverged() {
   }
 }
 
+void Replicas::confirm_skip(const CommandId& command) {
+  std::ranges::replace(context_.skips, Skip{command, false}, Skip{command, true});
+}
+
 void Replicas::retry_halted() {
   std::erase_if(halted_, [this](const auto& halted) {
     return find(halted.first)->retry_after_crashes(context_.now);

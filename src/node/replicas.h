@@ -92,6 +92,10 @@ class Replicas final : public Founding::Site, public Group::Owner {
   // Replaces the replicas that have diverged from their leader with empty ones. It is called at the
   // start of an iteration of the event loop, when no group's code is on the stack.
   void replace_diverged();
+  // Lets the replica skip a command of Options::skips. REQUIRES: all replicas have agreed to that.
+  void confirm_skip(const CommandId& command);
+  // Replaces the message of a halted replica.
+  void set_halt_reason(GroupId id, const std::string& why) { halted_.at(id) = why; }
   // The functions from here to trust_recovered() are called once per heartbeat interval.
   void retry_halted();
   void leave_slow_disk();
@@ -129,6 +133,7 @@ class Replicas final : public Founding::Site, public Group::Owner {
   }
   // The groups whose local replica has stopped applying its log after an error, with the reason.
   [[nodiscard]] const std::map<GroupId, std::string>& halted() const { return halted_; }
+  [[nodiscard]] const std::vector<Skip>& skips() const { return context_.skips; }
   // Returns an error for the group's clients if the local replica is halted because a log entry
   // crashes the node, and no other replica has become the leader in time.
   [[nodiscard]] Status check_not_halted(GroupId id) const;

@@ -128,9 +128,6 @@ uint64_t SnapshotTaker::state_bytes() const {
 }
 
 void SnapshotTaker::start() {
-  if (state_.applied() < std::min(not_before_, log_.raft().last_index())) {
-    return;
-  }
   // No snapshot starts while an entry is partly applied, because the state would then match no log
   // index.
   if (busy() || !state_.is_between_entries() || state_.applied().none() ||

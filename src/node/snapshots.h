@@ -55,8 +55,6 @@ class SnapshotTaker : private SnapshotJob {
   void start();
   // Makes tick() take a snapshot as soon as it can, however short the log is.
   void request() { is_requested_ = true; }
-  // No snapshot starts before `index` is applied, or the whole log if that has become shorter.
-  void postpone_until(Index index) { not_before_ = index; }
   [[nodiscard]] bool is_requested() const { return is_requested_; }
   // True if snapshots cannot keep up: the group's log has grown to twice the size that triggers a
   // snapshot. Writes are then throttled (SnapshotBacklog).
@@ -82,7 +80,6 @@ class SnapshotTaker : private SnapshotJob {
   [[nodiscard]] uint64_t state_bytes() const;
 
   Instant hole_seen_ = Instant::never();  // when an applied entry was found unreadable
-  Index not_before_;
   bool is_requested_ = false;
   bool is_behind_ = false;
   SnapshotSender& sender_;

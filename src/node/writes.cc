@@ -69,6 +69,9 @@ void Writes::propose_batches(const Expiry& expiry, Instant now) {
   if (log_.raft().transferring()) {
     return;  // the group is marked dirty when the transfer succeeds or fails
   }
+  if (is_removing_itself()) {
+    return;  // the commands are forwarded when this replica has stepped down
+  }
   if (behind_since_ <= now - kBehindMax && state_.applied() < log_.commit()) {
     return;  // end_slice() marks the group dirty when it has caught up
   }
@@ -79,6 +82,13 @@ void Writes::propose_batches(const Expiry& expiry, Instant now) {
   }
   while (proposals_.has_batch() && propose_next(expiry, now)) {
   }
+}
+
+// A leader must acknowledge nothing after the entry that removes it, because only the members of
+// the group vote on skipping a command (completion_mark.h).
+bool Writes::is_removing_itself() const {
+  const raft::Config& config = log_.raft().config();
+  return !config.joint() && std::ranges::count(config.voters, context_.options.id) == 0;
 }
 
 bool Writes::propose_next(const Expiry& expiry, Instant now) {
@@ -164,7 +174,8 @@ void Writes::charge_throttle(size_t bytes, Instant now) {
 }
 
 void Writes::propose_due(Expiry& expiry, Instant now) {
-  if (!expiry.may_check(now) || !log_.leads() || state_.applied() < log_.commit()) {
+  if (!expiry.may_check(now) || !log_.leads() || state_.applied() < log_.commit() ||
+      is_removing_itself()) {
     return;
   }
   // The leader runs a script speculatively and then logs its effects. These effects are only valid

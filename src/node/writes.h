@@ -103,6 +103,7 @@ class Writes final : private state::AnswerSink {
 
  private:
   void on_answer(size_t ordinal, const Status& status, std::string_view answer) override;
+  [[nodiscard]] bool is_removing_itself() const;
   // Proposes the oldest batch. Returns false if it has to wait or was refused.
   [[nodiscard]] bool propose_next(const Expiry& expiry, Instant now);
   // Returns true if the next batch must wait for the write rate limit. Updates is_throttled().

@@ -128,6 +128,11 @@ Result<std::unique_ptr<MappedFile>> MappedFile::open(const std::string& path, si
 
 MappedFile::~MappedFile() { ::munmap(data_, bytes_); }
 
+Status MappedFile::sync() {
+  return ::msync(data_, bytes_, MS_SYNC) == 0 ? Status::success()
+                                              : failure_of("sync a mapped file", errno);
+}
+
 namespace {
 
 constexpr size_t kProbeFileBytes = 1024 * 1024;

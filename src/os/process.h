@@ -57,6 +57,8 @@ class MappedFile {
   MappedFile(const MappedFile&) = delete;
   MappedFile& operator=(const MappedFile&) = delete;
 
+  // Blocks until all stores are durable.
+  [[nodiscard]] Status sync();
   [[nodiscard]] void* data() const { return data_; }
 
  private:

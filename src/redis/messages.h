@@ -29,9 +29,6 @@ enum class Subscription : char { kChannel = 'c', kPattern = 'p', kShard = 's' };
 inline constexpr std::string_view kNotifySetting = "notify-keyspace-events";
 inline constexpr std::string_view kPopsSetting = "pops";
 inline constexpr std::string_view kPolicySetting = "maxmemory-policy";
-// An internal setting of keyspace 0: the log index of a command that the operator has skipped. It
-// exists until the rest of the old log has been applied (see kv::RedisPart::skip_marker()).
-inline constexpr std::string_view kSkipSetting = "_skipped";
 // Returns the value of a setting, or an empty string if it was never set.
 [[nodiscard]] std::string_view setting_of(const View& view, std::string_view name);
 

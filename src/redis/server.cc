@@ -64,13 +64,7 @@ std::string one_of(Call& call, std::initializer_list<std::string_view> values) {
 // The internal command `_set name value`, by which CONFIG SET changes a setting of the keyspace.
 void put_setting(Call& call) {
   std::string value;
-  if (call[1] == kSkipSetting) {
-    value = call[2];
-    if (value.empty()) {
-      Rows(call, MetaRows::kSettings).erase(call[1]);
-      return call.reply.ok();
-    }
-  } else if (call[1] == kNotifySetting) {
+  if (call[1] == kNotifySetting) {
     value = normal_events(call[2]);
   } else if (call[1] == kPopsSetting) {
     value = one_of(call, {"held", "once"});

@@ -34,6 +34,7 @@
 #include "server/memory_watch.h"
 #include "server/node_caches.h"
 #include "server/resp_topology.h"
+#include "server/skip_votes.h"
 #include "server/version.h"
 #include "service/cache/kv_rule.h"
 
@@ -122,6 +123,20 @@ node::Options::Progress progress_logger(const Log& log, const env::Clock& clock)
       log.info("loading", {{"step", step}, {"percent", done * 100 / std::max<uint64_t>(total, 1)}});
     }
   };
+}
+
+void log_recovery_notes(node::Node& node, const Log& log) {
+  for (const std::string& note : node.storage().notes()) {
+    log.warning("recovery", {{"note", note}});
+  }
+  for (const auto& [command, is_confirmed] : node.replicas().skips()) {
+    const node::Group* const group = node.group(command.group);
+    if (!is_confirmed && group != nullptr && group->applied() < command.index) {
+      log.warning("recovery",
+                  {{"note", "a skip file will halt its group at command " + command.text() +
+                                " until all replicas agree to skip it"}});
+    }
+  }
 }
 
 }  // namespace
@@ -229,31 +244,29 @@ bool Assembly::is_in_other_zone(NodeId peer) const {
 
 Status Assembly::prepare_crash_guard(node::Options& options) {
   options.name_of_command = name_of_command;
-  options.replacement_of = replacement_of;
-  options.has_failed = has_failed;
   options.save_command = [this](const node::CommandId& id, const state::BatchCommand& command) {
     const Result<std::string> saved = save_command(*disk_, id, command);
     log_.warning("recovery", {{"note", saved.ok() ? "saved a command in " + *saved
                                                   : "cannot save the command " + id.text()}});
     return saved;
   };
-  const Result<std::vector<node::CommandId>> skipped = read_skip_files(*disk_);
-  RETURN_IF_ERROR(skipped);
-  options.skipped = *skipped;
-  for (const node::CommandId& command : options.skipped) {
-    log_.warning("recovery", {{"note", "command " + command.text() + " is skipped"}});
-    options.skipped_at = std::max(options.skipped_at, time_of_skip_file(config_.data, command));
-  }
+  const Result<std::vector<node::Skip>> skips = read_skip_files(*disk_);
+  RETURN_IF_ERROR(skips);
+  options.skips = *skips;
   Result<std::unique_ptr<os::MappedFile>> file =
       os::MappedFile::open(config_.data + "/crashes", sizeof(node::CrashFile));
   // Without this file the node cannot detect a crash loop. Start anyway: the disk may be full, and
   // the operator needs a running node to delete data.
   if (!file.ok()) {
     log_.warning("recovery", {{"note", "crash loop detection is off: " + file.status().message()}});
-    return Status::success();
+    // This process cannot advance the completion marks, so a later one must not find them.
+    const Status removed = disk_->remove("crashes");
+    RETURN_IF_ERROR(removed.code() == Code::kNotFound ? Status::success() : removed);
+    return disk_->sync_directory("");
   }
   crash_file_ = std::move(*file);
   options.crash_file = static_cast<node::CrashFile*>(crash_file_->data());
+  options.sync_crash_file = [file = crash_file_.get()] { return file->sync(); };
   return Status::success();
 }
 
@@ -284,9 +297,7 @@ Status Assembly::open_node() {
   node_ = std::move(*opened_node);
   RETURN_IF_ERROR(check_cluster(node_->identity().cluster_id));
   net_->set_cluster(node_->identity().cluster_id);
-  for (const std::string& note : node_->storage().notes()) {
-    log_.warning("recovery", {{"note", note}});
-  }
+  log_recovery_notes(*node_, log_);
   node::PlacementOptions placement;
   placement.self = {
       advertised(config_.raft_advertise, config_.raft_listen, net_->port()),
@@ -301,6 +312,7 @@ Status Assembly::open_node() {
                                           memory_limits(config_), options_.owns_heap);
   disk_watch_ = std::make_unique<DiskWatch>(DiskWatch::Parts{config_, *node_, metrics_, log_});
   long_commands_ = std::make_unique<LongCommands>(*node_, log_);
+  skip_votes_ = std::make_unique<SkipVotes>(*node_, *disk_);
   backups_ = std::make_unique<Backups>(Backups::Parts{*node_, *kv_, *placement_, log_});
   keyspaces_ = std::make_unique<kv::Keyspaces>(*kv_, *node_);
   services_ = std::make_unique<Services>(*node_, node_->clock(), *loop_);
@@ -313,7 +325,8 @@ Status Assembly::open_node() {
   console_ = std::make_unique<Console>(Sampler::Parts{clock_, *disk_, *node_, admin_->lag(),
                                                       *long_commands_, metrics_, router_, kVersion},
                                        *loop_, *admin_, services_->apis());
-  console_->set_backups([this](std::string_view question) { return backups_->answer(question); });
+  console_->set_handler(kAsksForBackup, std::bind_front(&Backups::answer, backups_.get()));
+  console_->set_handler(kAsksForSkipVote, std::bind_front(&SkipVotes::answer, skip_votes_.get()));
   admin_->set_view(console_->view());
   log_.info("open", {{"node", config_.node},
                      {"data", config_.data},
@@ -532,6 +545,7 @@ void Assembly::watch() {
     diverged_told_ = diverged;
     log_.error("diverged", {{"replicas", diverged}, {"why", why}});
   }
+  skip_votes_->poll();
   chronicle_.observe_halts(node_->replicas().halted());
   const Instant now = clock_.now();
   if (now >= lag_at_) {

@@ -46,6 +46,7 @@ class Console;
 class Declarer;
 class DiskWatch;
 class LongCommands;
+class SkipVotes;
 class MemoryWatch;
 class NodeAccess;
 class NodeAdmin;
@@ -157,6 +158,7 @@ class Assembly {
   std::unique_ptr<MemoryWatch> memory_;
   std::unique_ptr<DiskWatch> disk_watch_;
   std::unique_ptr<LongCommands> long_commands_;
+  std::unique_ptr<SkipVotes> skip_votes_;
   std::unique_ptr<node::Placement> placement_;
   std::unique_ptr<Backups> backups_;
   std::unique_ptr<Services> services_;

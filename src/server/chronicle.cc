@@ -115,7 +115,7 @@ void Chronicle::observe(const node::Counters& counters, const node::Retries& ret
 
 void Chronicle::observe_halts(const std::map<GroupId, std::string>& halted) {
   for (const auto& [group, why] : halted) {
-    if (!halted_.contains(group)) {
+    if (!halted_.contains(group) || halted_.at(group) != why) {
       log_.error("halted", {{"group", group.value()}, {"why", why}});
     }
   }

@@ -1,12 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "server/halted_commands.h"
 
-#include <sys/stat.h>
-
-#include <array>
+#include <algorithm>
 #include <memory>
 #include <optional>
-#include <sstream>
 #include <string_view>
 
 #include "base/codec.h"
@@ -17,37 +14,8 @@
 namespace quorate::server {
 namespace {
 
-constexpr std::string_view kSkipPrefix = "skip-";
-constexpr std::string_view kSkipConsent = "accept-loss";
-
-Result<node::CommandId> read_skip_file(env::Disk& disk, const std::string& name) {
-  const std::string text = name.substr(kSkipPrefix.size());
-  uint32_t group = 0;
-  uint64_t index = 0;
-  uint32_t position = 0;
-  char dash = 0;
-  std::istringstream(text) >> group >> dash >> index >> dash >> position;
-  const node::CommandId command{GroupId(group), Index(index), position};
-  if (command.text() != text) {
-    return Status(Code::kInvalidArgument, "cannot parse the file name " + name +
-                                              " in the data directory; the name must have the "
-                                              "form skip-GROUP-INDEX-POSITION");
-  }
-  const Result<std::unique_ptr<env::File>> file = disk.open(name, env::OpenMode::kRead);
-  RETURN_IF_ERROR(file);
-  std::array<char, 2 * kSkipConsent.size()> buffer = {};
-  const Result<size_t> size = (*file)->read(0, buffer);
-  RETURN_IF_ERROR(size);
-  const std::string_view content(buffer.data(), *size);
-  if (content.substr(0, content.find('\n')) != kSkipConsent) {
-    return Status(Code::kInvalidArgument,
-                  "the file " + name +
-                      " in the data directory would discard a write that may have been "
-                      "acknowledged; to confirm this, write the line accept-loss into the file, "
-                      "or else delete the file");
-  }
-  return command;
-}
+constexpr char kSkipPrefix[] = "skip-";
+constexpr char kSkippedPrefix[] = "skipped-";
 
 // Writes text to a file in small pieces, because the node may have crashed for lack of memory.
 class CommandFile {
@@ -105,26 +73,33 @@ class CommandFile {
 
 }  // namespace
 
-Result<std::vector<node::CommandId>> read_skip_files(env::Disk& disk) {
+Result<std::vector<node::Skip>> read_skip_files(env::Disk& disk) {
   const Result<std::vector<std::string>> names = disk.list("");
   RETURN_IF_ERROR(names);
-  std::vector<node::CommandId> commands;
+  std::vector<node::Skip> skips;
   for (const std::string& name : *names) {
-    if (name.starts_with(kSkipPrefix)) {
-      const Result<node::CommandId> command = read_skip_file(disk, name);
-      RETURN_IF_ERROR(command);
-      commands.push_back(*command);
+    const bool is_confirmed = name.starts_with(kSkippedPrefix);
+    if (!is_confirmed && !name.starts_with(kSkipPrefix)) {
+      continue;
+    }
+    const auto command = node::CommandId::parse(name.substr(name.find('-') + 1));
+    if (!command.has_value()) {
+      return Status(Code::kInvalidArgument, "cannot parse the file name " + name +
+                                                " in the data directory; the name must have the "
+                                                "form skip-GROUP-INDEX-POSITION");
+    }
+    if (is_confirmed || std::ranges::count(*names, kSkippedPrefix + command->text()) == 0) {
+      skips.push_back({*command, is_confirmed});
     }
   }
-  return commands;
+  // Other nodes rely on this node not to apply these commands, even after a power cut.
+  RETURN_IF_ERROR(skips.empty() ? Status::success() : disk.sync_directory(""));
+  return skips;
 }
 
-Stamp time_of_skip_file(const std::string& directory, const node::CommandId& command) {
-  const std::string path = directory + "/" + std::string(kSkipPrefix) + command.text();
-  struct stat file {};
-  return ::stat(path.c_str(), &file) == 0
-             ? Stamp::from_millis(file.st_mtim.tv_sec * 1'000 + file.st_mtim.tv_nsec / 1'000'000)
-             : Stamp();
+Status confirm_skip_file(env::Disk& disk, const node::CommandId& command) {
+  RETURN_IF_ERROR(disk.rename(kSkipPrefix + command.text(), kSkippedPrefix + command.text()));
+  return disk.sync_directory("");
 }
 
 Result<std::string> save_command(env::Disk& disk, const node::CommandId& id,

@@ -2,11 +2,8 @@
 // The files in the data directory that concern a command which crashes the node (crash_guard.h):
 //
 //   command-G-I-P.txt   written by the node: the command, so that the operator can read it
-//   skip-G-I-P          written by the operator: the node must skip the command
-//
-// No node can know that none of the others has acknowledged the command. So the operator must
-// always accept the loss explicitly, and the node keeps a copy of every command that it skips, and
-// of the later ones that then fail.
+//   skip-G-I-P          written by the operator: the node must not apply the command
+//   skipped-G-I-P       the same file, renamed by the node once all replicas have agreed
 #pragma once
 
 #include <string>
@@ -20,10 +17,10 @@
 namespace quorate::server {
 
 // Returns the commands that the operator wants skipped, or an error if a skip file is invalid.
-[[nodiscard]] Result<std::vector<node::CommandId>> read_skip_files(env::Disk& disk);
+[[nodiscard]] Result<std::vector<node::Skip>> read_skip_files(env::Disk& disk);
 
-// Returns when the operator wrote the command's skip file in the data directory `directory`.
-[[nodiscard]] Stamp time_of_skip_file(const std::string& directory, const node::CommandId& command);
+// Durably records that all replicas have agreed to skip the command.
+[[nodiscard]] Status confirm_skip_file(env::Disk& disk, const node::CommandId& command);
 
 // The implementation of node::Options::save_command. It blocks until the file is durable.
 [[nodiscard]] Result<std::string> save_command(env::Disk& disk, const node::CommandId& id,

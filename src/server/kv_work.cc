@@ -241,30 +241,6 @@ std::optional<RedisCommands> redis_commands_in(const state::BatchCommand& comman
                        .user = run->user};
 }
 
-std::string replacement_of(const state::BatchCommand& skipped, Index index) {
-  return skipped.service == state::ServiceId::kKv ? kv::RedisPart::skip_marker(index) : "";
-}
-
-bool has_failed(state::ServiceId service, std::string_view answer) {
-  if (service != state::ServiceId::kKv || state::code_of(answer) != Code::kOk) {
-    return state::code_of(answer) != Code::kOk;
-  }
-  const kv::Answer decoded = kv::decode_answer(answer);
-  const auto* const ran = std::get_if<kv::Ran>(&decoded);
-  if (ran == nullptr) {
-    return false;
-  }
-  // The condition of a single command, such as KV.DEL, fails with an error reply.
-  std::string_view replies = ran->replies;
-  for (const uint64_t size : ran->sizes) {
-    if (replies.starts_with('-')) {
-      return true;
-    }
-    replies.remove_prefix(size);
-  }
-  return !ran->held;
-}
-
 // A script is identified by the first argument of the request's first speculative command, which is
 // its source, its SHA1 or the name of its function. For a geo command, it is the key. Slow reads
 // and transactions with WATCH have no such command, and count as one script.

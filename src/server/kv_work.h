@@ -31,8 +31,6 @@ struct RedisCommands {
 [[nodiscard]] std::optional<RedisCommands> redis_commands_in(const state::BatchCommand& command);
 
 // The implementations of the members of node::Options that have the same names.
-[[nodiscard]] std::string replacement_of(const state::BatchCommand& skipped, Index index);
-[[nodiscard]] bool has_failed(state::ServiceId service, std::string_view answer);
 [[nodiscard]] uint32_t flow_of_query(state::ServiceId service, std::string_view query);
 [[nodiscard]] node::Sender sender_of(const state::BatchCommand& command);
 

@@ -208,6 +208,9 @@ Status GroupMachine::apply_some(std::string_view payload, const ApplyContext& st
     if (command.service == ServiceId::kNode) {
       context = sessions_.attended(stamped);  // a restore step may have changed token_floor
     }
+    if (pace != nullptr) {
+      pace->on_completed(stamped.index, static_cast<uint32_t>(ordinal));
+    }
     if (sink != nullptr) {
       sink->on_answer(ordinal, status, answer_);
     }

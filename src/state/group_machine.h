@@ -65,6 +65,8 @@ class Pace {
     work.run(nullptr);
     return true;
   }
+  // Called when the command at `position` of an entry is complete, before its answer is delivered.
+  virtual void on_completed(Index /*entry*/, uint32_t /*position*/) {}
 };
 
 class GroupMachine {

@@ -1,99 +1,172 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What happens to later writes and to archives if the operator skips an acknowledged command.
-test/cluster/test_long_commands.py tests how a group halts and runs again."""
+"""A command is skipped only if no acknowledged write is lost. Otherwise a backup can end before it.
+test/cluster/test_long_commands.py tests the other procedures for a halted group."""
+import re
+import resource
+import shutil
+import signal
+
 import pytest
 import redis
 
-from cluster import STEADY, Cluster
+from cluster import Cluster
 from test_archive import catch_up
 from test_backup import run
+from test_long_commands import ONE_PARTITION, client_of, restart, sent, wait_for_line
+
+# A start reads a whole log segment into memory, which must fit below the limit of limit_memory().
+SETTINGS = {**ONE_PARTITION, "storage.segment_bytes": "1MiB"}
+TOO_LARGE = b"".join([b"MULTI\r\n", *(b"SETRANGE k%d 8000000 x\r\n" % n for n in range(6)),
+                      b"EXEC\r\n"])
 
 
 @pytest.fixture
-def single(directory, keep):
-    with Cluster(directory, count=1, settings={**STEADY, "cluster.partitions": 1}) as made:
+def three(directory, keep):
+    with Cluster(directory, settings=SETTINGS) as made:
         yield made.start()
         keep(made)
 
 
-def client_of(cluster):
-    return redis.Redis(port=cluster.nodes[1].resp, socket_timeout=60)
+def limit_memory(node):
+    """From now on, TOO_LARGE crashes the node."""
+    with open(f"/proc/{node.process.pid}/status", encoding="ascii") as status:
+        limit = int(re.search(r"VmData:\s+(\d+)", status.read())[1]) * 1024 + (24 << 20)
+    resource.prlimit(node.process.pid, resource.RLIMIT_DATA, (limit, limit))
+    node.wrapper = ["prlimit", f"--data={limit}"]
 
 
-def increment(cluster, key):
-    return client_of(cluster).eval("return redis.call('incr', KEYS[1])", 1, key)
+def supervise_until_halted(cluster, nodes):
+    """Restarts crashed nodes until all have halted the group. Returns the command's number."""
+    def look():
+        for node in nodes:
+            if not node.running:
+                assert node.process.wait() == -signal.SIGABRT
+                node.start()
+        return "" if all(" halted " in node.log_text() for node in nodes) else "a replica runs"
+    cluster.wait(look, 120)
+    return re.search(r"crashed 2 times while it applied command (\S+)", nodes[0].log_text())[1]
 
 
-def write_to_skip(cluster):
-    """Sends a write, and returns the name of the file that skips it."""
-    assert client_of(cluster).mset({"skipped-1": 1, "skipped-2": 2, "skipped-3": 3})
-    return f"skip-1-{cluster.nodes[1].status()['groups'][1]['last']}-0"
+def restart_with_skip_file(nodes, number):
+    for node in nodes:
+        (node.data / f"skip-{number}").touch()
+    restart(nodes)
 
 
-def restart(cluster, skip_file=None):
-    node = cluster.nodes[1]
-    node.kill()
-    if skip_file:
-        (node.data / skip_file).write_text("accept-loss\n")
-    node.start()
-    cluster.wait_healthy()
+def increment(node):
+    return client_of(node).eval("return redis.call('incr', KEYS[1])", 1, "counter")
 
 
 def restored_keys(directory, backup):
-    with Cluster(directory, count=1) as target:
+    with Cluster(f"{directory}/target", count=1) as target:
         done = run(target.start(), "restore", str(backup))
         assert done.returncode == 0, done.stderr
-        client = client_of(target)
+        client = client_of(target.nodes[1])
         return {key: client.get(key) for key in client.keys()}
 
 
-def test_later_scripts_keep_their_writes_and_a_failed_condition_is_saved(single, directory):
-    skip_file = write_to_skip(single)
-    assert [increment(single, "counter") for _ in range(3)] == [1, 2, 3]
-    client = client_of(single)
-    revision = str(client.execute_command("KV.TXN THEN 3 set watched 1")[1])
-    client.transaction(lambda both: (both.multi(), both.set("conditional", 1)), "watched")
-    assert run(single, "kv", "del", "watched", "--if-modified", revision).returncode == 0
-    restart(single, skip_file)
-    assert sorted(client_of(single).keys()) == [b"counter", b"watched"]
-    saved = [path.read_text() for path in single.nodes[1].data.glob("command-*.txt")]
-    skipped, conditional, deletion = sorted((text.splitlines()[-1] for text in saved),
-                                            key=lambda line: ("watched" in line, line))
-    assert skipped == '"MSET" "skipped-1" "1" "skipped-2" "2" "skipped-3" "3"'
-    assert conditional == '"SET" "conditional" "1"' and '"watched"' in deletion
-    assert any('# has a condition on the key "watched"\n' in text for text in saved)
-    clear = b"".join(redis.Connection().pack_command("CONFIG", "SET", "_skipped", ""))
-    assert single.nodes[1].client().call("POST", "/v1/kv:commands", clear).status == 400
-    # No revision is issued twice, or a stale condition could hold.
-    assert client_of(single).execute_command("KV.TXN THEN 3 set new 1")[1] > int(revision) + 10
-    assert run(single, "backup", f"{directory}/all.qb").returncode == 0
-    assert restored_keys(f"{directory}/target", f"{directory}/all.qb")[b"counter"] == b"3"
-    assert increment(single, "counter") == 4
-    restart(single)
-    assert increment(single, "counter") == 5
+@pytest.mark.unsanitized
+def test_a_command_that_crashes_all_nodes_is_skipped_once_all_agree(three, directory, tmp_path):
+    nodes = list(three.nodes.values())
+    catch_up(three, tmp_path)
+    assert increment(nodes[0]) == 1
+    for node in nodes:
+        limit_memory(node)
+    with sent(three.leader(), TOO_LARGE):
+        number = supervise_until_halted(three, nodes)
+    restart_with_skip_file(nodes[:2], number)
+    wait_for_line(three, nodes[0], "is not skipped: node 3 has not been restarted with the file")
+    nodes[2].kill()
+    wait_for_line(three, nodes[0], "is not skipped: node 3 does not respond")
+    (nodes[2].data / f"skip-{number}").touch()
+    nodes[2].start()
+    three.wait_healthy()
+    assert increment(nodes[0]) == 2
+    assert all((node.data / f"skipped-{number}").exists() for node in nodes)
+    # The decision must outlast the knowledge on which it was based.
+    for node in nodes:
+        node.kill()
+        node.wrapper = []
+        node.start()
+    three.wait_healthy()
+    catch_up(three, tmp_path)
+    assert restored_keys(directory, tmp_path) == {b"counter": b"2"}
 
 
-@pytest.mark.parametrize("archived", ["in the log", "in the base"])
-def test_an_archive_with_the_skipped_command_gets_a_new_base(single, directory, tmp_path, archived):
-    if archived == "in the log":
-        catch_up(single, tmp_path)
-    skip_file = write_to_skip(single)
-    catch_up(single, tmp_path)
-    restart(single, skip_file)
-    assert increment(single, "counter") == 1
-    gap = run(single, "backup", "follow", str(tmp_path), "--once")
-    assert gap.returncode == 1 and b"a command was skipped" in gap.stdout + gap.stderr, gap
-    assert increment(single, "counter") == 2
-    catch_up(single, tmp_path)
-    keys = restored_keys(f"{directory}/target", tmp_path)
-    assert keys[b"counter"] == b"2" and sorted(keys) == sorted(client_of(single).keys())
+@pytest.mark.unsanitized
+@pytest.mark.parametrize("fate", ["stopped", "killed", "wiped"])
+def test_a_majority_cannot_skip_a_command_that_one_node_has_acknowledged(three, fate):
+    three.wait_settled()
+    leader, followers = three.leader(), three.followers()
+    for node in followers:
+        limit_memory(node)
+    with sent(leader, TOO_LARGE):
+        number = supervise_until_halted(three, followers)
+    assert increment(leader) == 1
+    if fate == "stopped":
+        assert leader.stop() == 0
+    else:
+        leader.kill()
+    if fate == "wiped":
+        shutil.rmtree(leader.data)
+        leader.data.mkdir()
+    (leader.data / f"skip-{number}").touch()
+    restart_with_skip_file(followers, number)
+    leader.start()
+    reason = re.compile(f"is not skipped: node {leader.number} (may have completed|has no replica)")
+    three.wait(lambda: "" if all(reason.search(node.log_text()) for node in followers) else "none")
+    for node in three.nodes.values():
+        (node.data / f"skip-{number}").unlink()
+        node.wrapper = []
+    restart(three.nodes.values())
+    three.wait_healthy(120)
+    assert increment(leader) == 2 and client_of(leader).strlen("k5") == 8_000_001
 
 
-def test_an_archive_that_ends_before_the_skipped_command_continues(single, directory, tmp_path):
-    catch_up(single, tmp_path)
-    skip_file = write_to_skip(single)
-    assert increment(single, "counter") == 1
-    restart(single, skip_file)
-    assert increment(single, "counter") == 2
-    catch_up(single, tmp_path)
-    assert restored_keys(f"{directory}/target", tmp_path) == {b"counter": b"2"}
+def test_a_backup_can_end_before_a_command_that_cannot_be_skipped(directory, keep):
+    def backup(before):
+        return run(cluster, "backup", f"{directory}/rescue.qb", "--before", before)
+
+    with Cluster(directory, count=1, settings=SETTINGS) as cluster:
+        node = cluster.start().nodes[1]
+        # Writes that arrive together share a log entry.
+        connections = [redis.Connection(port=node.resp) for _ in range(3)]
+        for connection in connections:
+            connection.send_command("PING")
+            connection.read_response()
+        entry = node.status()["groups"][1]["last"] + 1
+        node.pause()
+        for connection in connections:
+            connection.send_command("INCR", "counter")
+        node.resume()
+        assert sorted(connection.read_response() for connection in connections) == [1, 2, 3]
+        assert increment(node) == 4
+        assert b"is not halted" in backup(f"1-{entry}-2").stderr
+        restart_with_skip_file([node], f"1-{entry}-2")
+        wait_for_line(cluster, node, "is not skipped: node 1 may have completed")
+        for wrong, error in ((f"1-{entry}-3", b"has no command"), ("1-2", b"such as 1-57-0"),
+                             (f"1-{entry + 1}-0", b"is not halted"), ("99-1-0", b"no group 99")):
+            refused = backup(wrong)
+            assert refused.returncode != 0 and error in refused.stderr, refused
+        done = backup(f"1-{entry}-2")
+        assert done.returncode == 0 and b"even if they were acknowledged" in done.stderr, done
+        assert restored_keys(directory, f"{directory}/rescue.qb") == {b"counter": b"2"}
+        keep(cluster)
+
+
+def test_the_meta_group_and_a_data_group_can_be_rescued_together(three, directory):
+    nodes = list(three.nodes.values())
+    three.wait_settled()
+    assert run(three, "keyspace", "create", "late").returncode == 0
+    assert increment(nodes[0]) == 1 and increment(nodes[0]) == 2
+    numbers = [f"{n}-{three.leader(n).status()['groups'][n]['last']}-0" for n in (0, 1)]
+    three.wait_caught_up()
+    for node in nodes:
+        node.kill()
+    for node in nodes:
+        for number in numbers:
+            (node.data / f"skip-{number}").touch()
+        node.start()
+    words = ["backup", f"{directory}/rescue.qb", "--before", ",".join(numbers)]
+    three.wait(lambda: "it fails" if run(three, *words).returncode else "")
+    assert restored_keys(directory, f"{directory}/rescue.qb") == {b"counter": b"1"}

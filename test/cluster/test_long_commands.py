@@ -4,11 +4,9 @@ procedures of docs/operations/failures.md get that group running again."""
 import concurrent.futures
 import contextlib
 import re
-import resource
 import select
 import shlex
 import shutil
-import signal
 import socket
 import subprocess
 import time
@@ -27,7 +25,6 @@ MEMBERS = 500
 COPIES_MAX = 5_800
 STARTED = " long_command group=1 command=zunionstore "
 ENDED = " long_command_ended group=1 command=zunionstore "
-REPLAY = "began during a replay"
 
 
 @pytest.fixture
@@ -362,30 +359,6 @@ def test_no_request_fails_on_a_ready_node_while_long_writes_saturate_it(three, c
         assert not any(each.result() for each in load)
 
 
-@pytest.mark.unsanitized
-def test_a_command_that_crashes_at_once_halts_its_group_after_two_crashes(directory, keep):
-    def crash():
-        assert node.process.wait(60) == -signal.SIGABRT
-        node.start()
-
-    # A start reads a whole log segment into memory, which must fit below the limit.
-    settings = {**ONE_PARTITION, "storage.segment_bytes": "1MiB"}
-    with Cluster(directory, count=1, settings=settings) as cluster:
-        node = cluster.start().nodes[1]
-        with open(f"/proc/{node.process.pid}/status", encoding="ascii") as status:
-            limit = int(re.search(r"VmData:\s+(\d+)", status.read())[1]) * 1024 + (24 << 20)
-        resource.prlimit(node.process.pid, resource.RLIMIT_DATA, (limit, limit))
-        node.wrapper = ["prlimit", f"--data={limit}"]
-        writes = b"".join(b"SETRANGE k%d 8000000 x\r\n" % number for number in range(6))
-        with sent(node, b"MULTI\r\n" + writes + b"EXEC\r\n"):
-            crash()
-        crash()
-        cluster.wait(lambda: "" if not node.running or " halted " in node.log_text() else "it runs")
-        assert node.running and "crashed 2 times" in node.log_text()
-        assert REPLAY not in node.log_text()
-        keep(cluster)
-
-
 def test_a_leader_is_not_ready_while_it_replays_its_log(directory, keep):
     with Cluster(directory, count=1, settings=ONE_PARTITION) as cluster:
         node = cluster.start().nodes[1]
@@ -417,7 +390,7 @@ def crash_twice(cluster, nodes):
     number of the command."""
     first = nodes[0]
     client_of(first).set("before", "kept")
-    command = long_command(first)
+    command = long_command(first, 2 * SECONDS)  # it must still run when the nodes are killed
     cluster.wait_healthy()
     lengths = [len(node.log_text()) for node in nodes]
     with sent(first, command):
@@ -460,15 +433,11 @@ def test_a_halted_group_says_so_and_runs_again_without_the_command(three):
     both = re.compile("group 1 is halted on this node.*Start the missing nodes", re.S)
     three.wait(lambda: "" if both.search(cluster_status(nodes[0])) else "it gives no advice", 30)
     assert nodes[0].stop() == 0
-    (nodes[0].data / f"skip-{number}").touch()
-    nodes[0].start()
-    assert nodes[0].process.wait(60) != 0
-    assert "write the line accept-loss into the file" in nodes[0].log_text()
     for node in nodes:
         saved = node.data / f"command-{number}.txt"
         assert saved.name in node.log_text()
         saved.unlink()  # the node must save the command again when it skips it
-        (node.data / f"skip-{number}").write_text("accept-loss\n")
+        (node.data / f"skip-{number}").touch()
         node.start()
     three.wait_healthy()
     client = client_of(nodes[0])
@@ -496,7 +465,7 @@ def test_a_restart_retries_the_command(directory, keep):
     with Cluster(directory, count=1, settings=ONE_PARTITION) as cluster:
         node = cluster.start().nodes[1]
         crash_twice(cluster, [node])
-        assert REPLAY not in node.log_text()
+        assert "cannot be skipped" not in node.log_text()
         length = len(node.log_text())
         restart([node])
         wait_for_line(cluster, node, ENDED, length)
@@ -507,16 +476,10 @@ def test_a_restart_retries_the_command(directory, keep):
 
 def test_a_single_halted_replica_forwards_requests_and_can_be_rebuilt(three):
     node = three.followers()[0]
-    crash_twice(three, [node])
+    number = crash_twice(three, [node])
     wait_for_line(three, three.leader(), ENDED)
     assert client_of(node).zcard("union") == MEMBERS
-    rebuild(three, node)
-
-
-@pytest.mark.soak
-def test_replicas_that_skip_different_commands_do_not_differ_silently(three):
-    node = three.followers()[0]
-    (node.data / f"skip-{crash_twice(three, [node])}").write_text("accept-loss\n")
+    (node.data / f"skip-{number}").touch()
     restart([node])
-    wait_for_line(three, node, " diverged ")
-    three.wait_healthy(120)
+    wait_for_line(three, node, "may have completed the command earlier")
+    rebuild(three, node)

@@ -42,11 +42,25 @@ struct Written {
   uint64_t bytes = 0;
 };
 
-Result<Written> write_backup(Session& session, const std::string& path) {
+Result<Cutoffs> read_cutoffs(const Arguments& arguments) {
+  Cutoffs cutoffs;
+  for (const std::string& text : split_nodes(arguments.value("--before").value_or(""))) {
+    const std::optional<state::CommandId> command = state::CommandId::parse(text);
+    if (!command.has_value() || !cutoffs.emplace(command->group.value(), *command).second) {
+      return Status(
+          Code::kInvalidArgument,
+          "--before needs one command for each halted group, such as 1-57-0 or 1-57-0,4-90-2");
+    }
+  }
+  return cutoffs;
+}
+
+Result<Written> write_backup(Session& session, const std::string& path,
+                             const BackupJob::Options& options) {
   Result<BlockWriter> file = BlockWriter::create(path, BlockWriter::Mode::kWhole);
   RETURN_IF_ERROR(file);
   Progress progress(&session.io());
-  BackupJob job(session, std::move(*file), {session.arguments().has("--survivor")}, progress);
+  BackupJob job(session, std::move(*file), options, progress);
   for (;;) {
     const Result<bool> is_complete = job.step();
     RETURN_IF_ERROR(is_complete);
@@ -63,6 +77,10 @@ Exit create(Session& asked) {
   if (is_survivor && options.nodes.size() != 1) {
     return asked.usage_error("--survivor backs up a single node; name it with --node HOST:PORT");
   }
+  const Result<Cutoffs> cutoffs = read_cutoffs(asked.arguments());
+  if (!cutoffs.ok()) {
+    return asked.usage_error(cutoffs.status().message());
+  }
   if (path == "-" && asked.io().out_is_terminal) {
     return asked.usage_error("standard output is a terminal; redirect it, or name a file");
   }
@@ -74,7 +92,8 @@ Exit create(Session& asked) {
   Session session(asked.arguments(), options, "backup help create", io);
   // Survive a closed output pipe, so that the nodes can still be told to release their snapshots.
   (void)std::signal(SIGPIPE, SIG_IGN);
-  const Result<Written> written = write_backup(session, path);
+  const Result<Written> written =
+      write_backup(session, path, {.is_survivor = is_survivor, .cutoffs = *cutoffs});
   if (!written.ok()) {
     const Status& status = written.status();
     const bool may_lack_majority = !is_survivor && row_of(status.code()).retry != Retry::kNo;
@@ -85,13 +104,17 @@ Exit create(Session& asked) {
   }
   // Notify the cluster that a backup was made, so that it can update its metric for the time of the
   // last backup. A failure of this call is ignored, because the backup itself is complete.
-  if (!is_survivor) {
+  if (!is_survivor && cutoffs->empty()) {
     (void)session.call({.method = "POST", .target = "/cluster/backups"});
   }
   const json::object said = {{"bytes", written->bytes}, {"as_of_ms", written->at_ms}};
   session.print(session.json() ? json::serialize(said) + "\n"
                                : "ok, " + size_text(written->bytes) + ", as of " +
                                      time_text(written->at_ms) + "\n");
+  for (const auto& [group, command] : *cutoffs) {
+    io.error("The backup lacks command " + command.text() + " and all later commands of group " +
+             std::to_string(group) + ", even if they were acknowledged.\n");
+  }
   return Exit::kDone;
 }
 
@@ -212,7 +235,8 @@ Exit verify(Session& session) {
 // ---- the command table --------------------------------------------------------------------------
 
 constexpr Flag kCreateFlags[] = {
-    {"--survivor", "", "copy the data of one node after a majority was lost for good"}};
+    {"--survivor", "", "copy the data of one node after a majority was lost for good"},
+    {"--before", "COMMAND,...", "save a halted group as it was before this command"}};
 constexpr Flag kFollowFlags[] = {
     {"--once", "", "exit when the archive is up to date"},
     {"--base-every", "TIME", "how often to start a new base backup (default: 24h)"},
@@ -234,7 +258,9 @@ const Command kCommands[] = {
      "  quorate backup monday.qb\n"
      "  quorate backup - | tee monday.qb | quorate backup verify -\n"
      "If a majority of the nodes was lost for good, save the data of a surviving node:\n"
-     "  quorate backup rescue.qb --survivor --node 10.0.0.1:8001",
+     "  quorate backup rescue.qb --survivor --node 10.0.0.1:8001\n"
+     "If a group is halted at a command that can be neither retried nor skipped:\n"
+     "  quorate backup rescue.qb --before 1-57-0",
      kCreateFlags, 1, 1, with_local_path<create>},
     {"follow", "DIR", "Keep an archive: a backup, and the log of every change since then.",
      "You can restore any time since the first backup: quorate restore DIR --at TIME. While no\n"

@@ -7,9 +7,19 @@
 
 namespace quorate::cli {
 
-Result<FileHeader> ask_position(Session& session, bool is_survivor) {
-  const Result<client::Answer> answer = session.call(
-      {.target = is_survivor ? "/cluster/backup/position?survivor" : "/cluster/backup/position"});
+Result<FileHeader> ask_position(Session& session, bool is_survivor, const Cutoffs& cutoffs) {
+  Target target("/cluster/backup/position");
+  if (is_survivor) {
+    target.add("survivor", "true");
+  }
+  std::string halted;
+  for (const auto& [group, command] : cutoffs) {
+    halted += (halted.empty() ? "" : ",") + std::to_string(group);
+  }
+  if (!halted.empty()) {
+    target.add("halted", halted);
+  }
+  const Result<client::Answer> answer = session.call({.target = target.text()});
   RETURN_IF_ERROR(answer);
   const boost::json::object body = object_of(answer);
   FileHeader header{.cluster = get_bytes(body, "cluster"),
@@ -17,6 +27,9 @@ Result<FileHeader> ask_position(Session& session, bool is_survivor) {
                     .position = Position::from_json(body)};
   if (header.position.indexes.empty()) {
     return Status(Code::kInternal, "the response does not contain the cluster's log indexes");
+  }
+  for (const auto& [group, command] : cutoffs) {
+    header.position.indexes.at(group) = command.index.value();
   }
   return header;
 }
@@ -58,7 +71,8 @@ Result<bool> BackupJob::step() {
   }
   group_ = 0;
   if (phase_ == Phase::kStart) {
-    const Result<FileHeader> cluster = ask_position(session_, options_.is_survivor);
+    const Result<FileHeader> cluster =
+        ask_position(session_, options_.is_survivor, options_.cutoffs);
     RETURN_IF_ERROR(cluster);
     nodes_.resize(cluster->position.indexes.size());
     progress_.begin("taking snapshots");
@@ -108,8 +122,12 @@ Target BackupJob::target_of_group(std::string_view step, uint32_t group) const {
 
 Status BackupJob::open_snapshot() {
   constexpr uint64_t kPauseMillisMax = 50;
-  const Result<client::Answer> answer =
-      session_.call({.method = "POST", .target = target_of_group("open", group_).text()});
+  Target target = target_of_group("open", group_);
+  if (options_.cutoffs.contains(group_)) {
+    target.add("through", std::to_string(options_.cutoffs.at(group_).index.value()));
+    target.add("offset", std::to_string(options_.cutoffs.at(group_).position));
+  }
+  const Result<client::Answer> answer = session_.call({.method = "POST", .target = target.text()});
   RETURN_IF_ERROR(answer);
   const boost::json::object opened = object_of(answer);
   nodes_[group_] = get_number(opened, "node");
@@ -124,7 +142,7 @@ Status BackupJob::open_snapshot() {
 }
 
 Status BackupJob::fix_position() {
-  Result<FileHeader> cluster = ask_position(session_, options_.is_survivor);
+  Result<FileHeader> cluster = ask_position(session_, options_.is_survivor, options_.cutoffs);
   RETURN_IF_ERROR(cluster);
   cluster->snapshots = std::move(header_.snapshots);
   cluster->timeline = options_.timeline;

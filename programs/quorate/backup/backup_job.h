@@ -10,6 +10,7 @@
 
 #include <chrono>
 #include <cstdint>
+#include <map>
 #include <string>
 #include <vector>
 
@@ -17,12 +18,17 @@
 #include "cli/session.h"
 #include "programs/quorate/backup/backup_file.h"
 #include "programs/quorate/backup/progress.h"
+#include "state/command_id.h"
 
 namespace quorate::cli {
 
+// For each halted group, the command before which its backup ends.
+using Cutoffs = std::map<uint32_t, state::CommandId>;
+
 // Returns the cluster's identity, its number of partitions, and the current log index of each
-// group.
-[[nodiscard]] Result<FileHeader> ask_position(Session& session, bool is_survivor = false);
+// group. For a group in `cutoffs`, the index is that of the command.
+[[nodiscard]] Result<FileHeader> ask_position(Session& session, bool is_survivor = false,
+                                              const Cutoffs& cutoffs = {});
 
 // A batch of log entries received from a node, and the timestamp of the last one.
 struct LogPage {
@@ -39,6 +45,7 @@ class BackupJob {
   struct Options {
     bool is_survivor = false;  // copy the files of one node, which has lost its majority
     uint64_t timeline = 0;
+    Cutoffs cutoffs = {};
   };
 
   BackupJob(Session& session, BlockWriter file, const Options& options, Progress& progress)

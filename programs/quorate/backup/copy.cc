@@ -16,7 +16,6 @@
 #include "kv/state.h"
 #include "meta/state.h"
 #include "redis/command.h"
-#include "redis/messages.h"
 #include "service/cache/regions.h"
 #include "service/queue/spread.h"
 #include "service/queue/state.h"
@@ -610,7 +609,7 @@ Status Copier::copy_scripts(Rebuilt& group, const kv::Keyspace& keyspace) {
   for (auto at = keys.table().at_or_after(prefix); at.valid() && at.key().starts_with(prefix);
        at.next()) {
     const std::string value(at.record());
-    if (at.key().starts_with(settings) && !at.key().ends_with(redis::kSkipSetting)) {
+    if (at.key().starts_with(settings)) {
       RETURN_IF_ERROR(
           target.ask({"CONFIG", "SET", std::string(at.key().substr(settings.size())), value}));
     } else if (at.key().starts_with(scripts) && value.starts_with(no_age)) {

@@ -20,7 +20,6 @@
 #include "kv/api/elements.h"
 #include "kv/api/http_arguments.h"
 #include "kv/api/http_watch.h"
-#include "redis/messages.h"
 #include "redis/wire/reply.h"
 
 namespace quorate::http {
@@ -1000,9 +999,6 @@ class Commanding : public std::enable_shared_from_this<Commanding> {
     if (is_setting) {
       words.erase(words.begin());
       words[0] = "_set";
-      if (words.size() > 1 && words[1] == redis::kSkipSetting) {
-        return Status(Code::kInvalidArgument, "this setting is internal");
-      }
     }
     std::string error;
     const redis::Command* const command = redis::find_command(words, error);

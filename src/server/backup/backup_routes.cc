@@ -2,6 +2,7 @@
 // The HTTP routes that `quorate backup` and `quorate restore` call. The class Backups does the
 // work.
 #include <algorithm>
+#include <sstream>
 #include <utility>
 
 #include "base/codec.h"
@@ -37,6 +38,20 @@ Result<GroupId> group_in(const Backups& backups, const Request& request) {
   return GroupId(static_cast<uint32_t>(*number));
 }
 
+Result<std::set<GroupId>> halted_groups_in(const Backups& backups, const Request& request) {
+  std::set<GroupId> groups;
+  std::istringstream list(std::string(request.query_value("halted").value_or("")));
+  for (std::string item; std::getline(list, item, ',');) {
+    const Result<uint64_t> number = http::parse_number(item, "halted");
+    RETURN_IF_ERROR(number);
+    if (*number > backups.node().groups()) {
+      return http::wrong("there is no group " + item);
+    }
+    groups.emplace(static_cast<uint32_t>(*number));
+  }
+  return groups;
+}
+
 Backups::Done respond_when_done(const Responder& responder) {
   return [responder](const Status& status) {
     if (status.ok()) {
@@ -50,20 +65,23 @@ Backups::Done respond_when_done(const Responder& responder) {
 Status get_position(Backups& backups, const Request& request, const Responder& responder) {
   const Result<bool> is_survivor = http::read_flag(request, "survivor");
   RETURN_IF_ERROR(is_survivor);
-  backups.find_position(*is_survivor, [&backups, responder](Result<Backups::Position> position) {
-    if (!position.ok()) {
-      return responder.fail(position.status());
-    }
-    http::send_object(responder, [&](http::JsonWriter& json) {
-      json.field("cluster", std::to_string(backups.cluster()));
-      json.field("partitions", backups.node().identity().partitions);
-      json.field("at_ms", position->at.millis()).key("indexes").begin_array();
-      for (const Index index : position->indexes) {
-        json.number(index.value());
-      }
-      json.end_array();
-    });
-  });
+  const Result<std::set<GroupId>> halted = halted_groups_in(backups, request);
+  RETURN_IF_ERROR(halted);
+  backups.find_position(*is_survivor, *halted,
+                        [&backups, responder](Result<Backups::Position> position) {
+                          if (!position.ok()) {
+                            return responder.fail(position.status());
+                          }
+                          http::send_object(responder, [&](http::JsonWriter& json) {
+                            json.field("cluster", std::to_string(backups.cluster()));
+                            json.field("partitions", backups.node().identity().partitions);
+                            json.field("at_ms", position->at.millis()).key("indexes").begin_array();
+                            for (const Index index : position->indexes) {
+                              json.number(index.value());
+                            }
+                            json.end_array();
+                          });
+                        });
   return Status::success();
 }
 
@@ -185,8 +203,16 @@ constexpr http::Parameter kOfOffset = {"offset", In::kQuery, "integer",
                                        "The offset of the first byte. Default: 0."};
 constexpr http::Parameter kOfRestore = {"restore", In::kQuery, "integer",
                                         "A random number that identifies the restore."};
-constexpr http::Parameter kPositionParameters[] = {kOfSurvivor};
-constexpr http::Parameter kOpenParameters[] = {kOfBackup, kOfGroup, kOfNode, kOfSurvivor};
+constexpr http::Parameter kPositionParameters[] = {
+    kOfSurvivor,
+    {"halted", In::kQuery, "string", "Groups whose index is not needed, separated by commas."}};
+constexpr http::Parameter kOpenParameters[] = {
+    kOfBackup,
+    kOfGroup,
+    kOfNode,
+    kOfSurvivor,
+    {"through", In::kQuery, "integer", "For a halted group, the entry at which it is halted."},
+    {"offset", In::kQuery, "integer", "How many commands of that entry the backup includes."}};
 constexpr http::Parameter kSnapshotParameters[] = {kOfBackup, kOfGroup, kOfNode, kOfSurvivor,
                                                    kOfOffset};
 constexpr http::Parameter kLogParameters[] = {

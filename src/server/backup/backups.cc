@@ -24,8 +24,6 @@ constexpr size_t kBackupsMax = 8;
 constexpr Duration kSnapshotStartTimeout = Duration::seconds(2);
 // The cluster status shows a warning if a backup archive is this far behind the log.
 constexpr Duration kArchiveLagWarned = Duration::seconds(900);
-// An operator who has written a skip file is assumed to restart the nodes within this time.
-constexpr Duration kRestartAfterSkipMax = Duration::seconds(24 * 3'600);
 
 constexpr std::string_view kArchivePrefix = "archive/";
 
@@ -63,38 +61,25 @@ Backups::Archive decode_archive(std::string_view bytes) {
 }
 
 // An operator can tell a node to skip committed commands that crash it. Returns the payload of an
-// entry with those commands replaced as the node does it, so that a restore has the same result.
-std::string without_skipped(const raft::Entry& entry, GroupId group, const node::Options& options) {
+// entry without those commands, so that a restore has the same result.
+// If `cutoff` is in this entry, it is left out too, with all commands after it.
+Result<std::string> without_skipped(const raft::Entry& entry, const node::CrashGuard& guard,
+                                    const std::optional<node::CommandId>& cutoff) {
+  const bool is_cut = cutoff.has_value() && cutoff->index == entry.index;
   const std::string_view payload = entry.payload.view();
   state::BatchReader reader(payload);
   state::BatchWriter kept;
   state::BatchCommand command;
-  for (uint32_t position = 0; reader.next(command); ++position) {
-    if (std::ranges::count(options.skipped, node::CommandId{group, entry.index, position}) == 0) {
+  uint32_t position = 0;
+  for (; reader.next(command); ++position) {
+    if (!guard.skips(entry.index, position) && !(is_cut && position >= cutoff->position)) {
       kept.add(command);
-    } else if (const std::string body = options.replacement_of(command, entry.index);
-               !body.empty()) {
-      kept.add({.service = command.service, .body = body});
     }
   }
+  if (is_cut && position <= cutoff->position) {
+    return Status(Code::kNotFound, "the log has no command " + cutoff->text());
+  }
   return kept.empty() ? std::string(payload.substr(0, 1)) : kept.build();
-}
-
-// True if an archive may have got a command before the operator skipped it. The later entries would
-// then be restored onto the wrong state, so the archiver must take a new base backup. `next` is the
-// first entry that the archive lacks.
-bool continues_past_a_skip(const Backups::Read& read, const raft::Entry& next,
-                           const node::Options& options) {
-  const auto is_archived = [&](const node::CommandId& skipped) {
-    return skipped.group == read.group && skipped.index < next.index;
-  };
-  // Directly after a base, the archiver knows no timestamp. The first entry after a skip is a new
-  // leader's no-op, but later elections must not cause gaps for as long as the skip file exists.
-  const Duration grace = next.kind == raft::EntryKind::kNoop ? kRestartAfterSkipMax : Duration();
-  const bool ends_before_the_skip = read.stamp != Stamp() ? read.stamp < options.skipped_at
-                                                          : next.at < options.skipped_at + grace;
-  return read.backup == 0 && ends_before_the_skip &&
-         std::ranges::any_of(options.skipped, is_archived);
 }
 
 std::string group_name(GroupId group) { return "group " + std::to_string(group.value()); }
@@ -112,19 +97,20 @@ uint64_t Backups::cluster() const {
 // before and after those of the data groups. If it has not changed in between, the backup's
 // metadata, such as the list of keyspaces, is consistent with its data. Otherwise the call fails,
 // and the client retries.
-void Backups::find_position(bool is_survivor, UniqueFunction<void(Result<Position>)> done) {
+void Backups::find_position(bool is_survivor, const std::set<GroupId>& halted,
+                            UniqueFunction<void(Result<Position>)> done) {
   if (cluster() == 0) {
     return done(Status(Code::kUnavailable, "this node has not loaded the cluster map yet"));
   }
   Position position{parts_.node.clock().wall(), std::vector<Index>(parts_.node.groups() + 1)};
   if (!is_survivor) {
-    return ask_index(meta::kMetaGroup,
-                     [this, position, done = std::move(done)](Result<Index> index) mutable {
+    return ask_index(meta::kMetaGroup, halted,
+                     [this, position, halted, done = std::move(done)](Result<Index> index) mutable {
                        if (!index.ok()) {
                          return done(index.status());
                        }
                        position.indexes[0] = *index;
-                       ask_data_groups(std::move(position), std::move(done));
+                       ask_data_groups(std::move(position), halted, std::move(done));
                      });
   }
   for (uint32_t number = 0; number < position.indexes.size(); ++number) {
@@ -139,7 +125,8 @@ void Backups::find_position(bool is_survivor, UniqueFunction<void(Result<Positio
   done(position);
 }
 
-void Backups::ask_data_groups(Position position, UniqueFunction<void(Result<Position>)> done) {
+void Backups::ask_data_groups(Position position, const std::set<GroupId>& halted,
+                              UniqueFunction<void(Result<Position>)> done) {
   struct Gathering {
     Position position;
     UniqueFunction<void(Result<Position>)> done;
@@ -156,11 +143,11 @@ void Backups::ask_data_groups(Position position, UniqueFunction<void(Result<Posi
     all->done(failure.ok() ? Result<Position>(all->position) : Result<Position>(failure));
   };
   for (uint32_t number = 1; number <= parts_.node.groups(); ++number) {
-    ask_index(GroupId(number), [this, all, number, finish](Result<Index> index) {
+    ask_index(GroupId(number), halted, [this, all, number, halted, finish](Result<Index> index) {
       all->position.indexes[number] = index.ok() ? *index : Index();
       all->failure = index.ok() ? all->failure : index.status();
       if (--all->left == 0) {
-        ask_index(meta::kMetaGroup, finish);
+        ask_index(meta::kMetaGroup, halted, finish);
       }
     });
   }
@@ -168,7 +155,11 @@ void Backups::ask_data_groups(Position position, UniqueFunction<void(Result<Posi
 
 // Finds a log index that covers all acknowledged writes of the group. The function sends an empty
 // linearizable query, and takes the index from the response.
-void Backups::ask_index(GroupId group, UniqueFunction<void(Result<Index>)> done) {
+void Backups::ask_index(GroupId group, const std::set<GroupId>& halted,
+                        UniqueFunction<void(Result<Index>)> done) {
+  if (halted.contains(group)) {
+    return done(Index());
+  }
   const std::string nothing = state::encode_ready_query({});
   parts_.node.query({.group = group,
                      .service = group.none() ? state::ServiceId::kMeta : state::ServiceId::kKv,
@@ -301,7 +292,14 @@ Result<std::string> Backups::read_here(const Read& read) {
 }
 
 Result<std::string> Backups::open(const Read& read, node::Group& group) {
-  if (!read.is_survivor &&
+  const bool is_halted = !read.through.none();
+  if (is_halted && (!group.state().is_halted() || group.applied().next() != read.through ||
+                    !group.raft().leader().none())) {
+    return Status(Code::kPreconditionFailed, group_name(read.group) + " is not halted at entry " +
+                                                 std::to_string(read.through.value()) +
+                                                 ", or still has a leader");
+  }
+  if (!read.is_survivor && !is_halted &&
       (!group.state().is_whole() || group.raft().suspect() || group.raft().leader().none())) {
     return Status(Code::kUnavailable, "the replica of " + group_name(read.group) + " is not ready");
   }
@@ -314,10 +312,14 @@ Result<std::string> Backups::open(const Read& read, node::Group& group) {
   update_readers();
   Backup& backup = backups_[read.backup];
   backup.ends = now_ + kBackupSilenceMax;
-  const Index wanted = read.is_survivor ? Index() : group.applied();
+  const Index wanted = read.is_survivor || is_halted ? Index() : group.applied();
   Snapshot& snapshot =
       backup.snapshots.try_emplace(read.group, Snapshot{wanted, now_ + kSnapshotStartTimeout})
           .first->second;
+  if (is_halted) {
+    const auto position = static_cast<uint32_t>(std::min<uint64_t>(read.from, UINT32_MAX));
+    snapshot.cutoff = {read.group, read.through, position};
+  }
   if (!snapshot.is_open && !awaits_new_snapshot(snapshot, group)) {
     if (!snapshot_index(read.group).none()) {
       auto file = parts_.node.storage().snapshots().newest(read.group);
@@ -366,9 +368,34 @@ Index Backups::snapshot_index(GroupId group) const {
   return {};
 }
 
+std::optional<node::CommandId> Backups::cutoff_of(const Read& read) const {
+  const auto backup = backups_.find(read.backup);
+  return backup != backups_.end() && backup->second.snapshots.contains(read.group)
+             ? backup->second.snapshots.at(read.group).cutoff
+             : std::nullopt;
+}
+
+// Returns the last entry that may be read. A replica that waits for the vote on a skip does not
+// know yet whether the command belongs in a backup.
+Index Backups::readable_end(const Read& read, node::Group& group) const {
+  if (read.is_survivor) {
+    return group.raft().last_index();
+  }
+  Index end = group.log().commit();
+  if (cutoff_of(read).has_value()) {
+    return end;
+  }
+  for (const auto& [command, is_confirmed] : parts_.node.replicas().skips()) {
+    if (!is_confirmed && command.group == read.group && command.index > group.applied()) {
+      end = std::min(end, command.index.previous());
+    }
+  }
+  return end;
+}
+
 Result<std::string> Backups::read_log(const Read& read, node::Group& group) {
   const Index after(read.from);
-  const Index end = read.is_survivor ? group.raft().last_index() : group.log().commit();
+  const Index end = readable_end(read, group);
   const Index compacted = parts_.node.storage().wal().compacted(read.group);
   const std::string entry_name =
       "entry " + std::to_string(after.value() + 1) + " of " + group_name(read.group);
@@ -388,17 +415,17 @@ Result<std::string> Backups::read_log(const Read& read, node::Group& group) {
   const Result<raft::Entries> entries =
       group.log().read_range(after.next(), std::min(end, read.through), now_);
   RETURN_IF_ERROR(entries);
-  const node::Options& options = parts_.node.options();
-  if (!entries->empty() && continues_past_a_skip(read, entries->front(), options)) {
-    return Status(Code::kPreconditionFailed, "a command was skipped before " + entry_name);
-  }
+  const std::optional<node::CommandId> cutoff = cutoff_of(read);
+  const bool must_filter = cutoff.has_value() || !parts_.node.replicas().skips().empty();
   std::string page;
   Writer writer(page);
   for (const raft::Entry& entry : *entries) {
     writer.u8(static_cast<uint8_t>(entry.kind));
     writer.stamp(entry.at);
-    if (entry.kind == raft::EntryKind::kCommand && !options.skipped.empty()) {
-      writer.bytes(without_skipped(entry, read.group, options));
+    if (entry.kind == raft::EntryKind::kCommand && must_filter) {
+      const Result<std::string> payload = without_skipped(entry, group.crash_guard(), cutoff);
+      RETURN_IF_ERROR(payload);
+      writer.bytes(*payload);
     } else {
       writer.bytes(entry.payload.view());
     }

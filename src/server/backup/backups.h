@@ -19,6 +19,7 @@
 #include <cstdint>
 #include <map>
 #include <memory>
+#include <set>
 #include <string>
 #include <string_view>
 #include <vector>
@@ -64,6 +65,8 @@ class Backups {
     GroupId group = {};
     uint64_t backup = 0;  // identifies the backup; zero for an archiver
     uint64_t from = 0;
+    // For kOpen, this is zero unless the group is halted at this entry. The backup then includes
+    // only the first `from` commands of the entry.
     Index through = {};
     Stamp stamp = {};  // unless zero, the entry at `from` must have this timestamp
     // True for `quorate backup --survivor`, which copies one node after the majority was lost. The
@@ -80,8 +83,10 @@ class Backups {
   Backups& operator=(const Backups&) = delete;
 
   // Finds the current log index of every group. If `is_survivor` is set (the majority is lost), no
-  // other node is asked, and the result has the last index of each local log.
-  void find_position(bool is_survivor, UniqueFunction<void(Result<Position>)> done);
+  // other node is asked, and the result has the last index of each local log. The groups in
+  // `halted` are not asked either; their indexes are unspecified.
+  void find_position(bool is_survivor, const std::set<GroupId>& halted,
+                     UniqueFunction<void(Result<Position>)> done);
   // Reads from a snapshot or a log on `node` (see Read::Kind). If `node` is zero, any suitable node
   // is chosen.
   void read(const Read& read, NodeId node, Answered done);
@@ -111,6 +116,7 @@ class Backups {
   struct Snapshot {
     Index wanted;        // a new snapshot is taken if the newest is below this index
     Instant give_up_at;  // when to stop waiting for the new snapshot to start
+    std::optional<node::CommandId> cutoff = {};  // the backup of a halted group ends before it
     bool is_open = false;
     std::unique_ptr<wal::SnapshotReader> file = {};  // null if the log begins at index 1
     // True while the log entries that follow the snapshot must be retained. A backup reads those
@@ -122,14 +128,18 @@ class Backups {
     std::map<GroupId, Snapshot> snapshots;
   };
 
-  void ask_index(GroupId group, UniqueFunction<void(Result<Index>)> done);
-  void ask_data_groups(Position position, UniqueFunction<void(Result<Position>)> done);
+  void ask_index(GroupId group, const std::set<GroupId>& halted,
+                 UniqueFunction<void(Result<Index>)> done);
+  void ask_data_groups(Position position, const std::set<GroupId>& halted,
+                       UniqueFunction<void(Result<Position>)> done);
   [[nodiscard]] std::vector<NodeId> sources_of(GroupId group) const;
   void read_from(const Read& read, std::vector<NodeId> nodes, Status failure, Answered done);
   [[nodiscard]] Result<std::string> read_here(const Read& read);
   [[nodiscard]] Result<std::string> open(const Read& read, node::Group& group);
   [[nodiscard]] bool awaits_new_snapshot(Snapshot& snapshot, node::Group& group);
   [[nodiscard]] Result<std::string> read_log(const Read& read, node::Group& group);
+  [[nodiscard]] std::optional<node::CommandId> cutoff_of(const Read& read) const;
+  [[nodiscard]] Index readable_end(const Read& read, node::Group& group) const;
   [[nodiscard]] Index snapshot_index(GroupId group) const;
   void load_archives();
   void update_readers();

@@ -153,8 +153,8 @@ std::string Console::answer(std::string_view question) const {
   if (question.starts_with(static_cast<char>(kAsksForSlowLog))) {
     return redis_ ? redis_(question) : "[]";
   }
-  if (question.starts_with(static_cast<char>(kAsksForBackup))) {
-    return backups_ ? backups_(question) : "";
+  if (const auto handler = handlers_.find(Reader(question).u8()); handler != handlers_.end()) {
+    return handler->second(question);
   }
   if (question.starts_with(static_cast<char>(kAsksForMetrics))) {
     std::string text;

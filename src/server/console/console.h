@@ -38,9 +38,9 @@ class Console {
   // Sets the handler for requests from the Redis front end (RespTopology) of other nodes. For
   // example, they ask for this node's part of CLIENT LIST (kAsksForClients).
   void set_redis(std::function<std::string(std::string_view)> redis) { redis_ = std::move(redis); }
-  // Sets the handler for other nodes' requests for snapshots and log entries (kAsksForBackup).
-  void set_backups(std::function<std::string(std::string_view)> backups) {
-    backups_ = std::move(backups);
+  // Sets the handler for other nodes' requests of one kind, such as kAsksForBackup.
+  void set_handler(uint8_t kind, std::function<std::string(std::string_view)> handler) {
+    handlers_[kind] = std::move(handler);
   }
   // Adds the console's routes to `router`.
   void bind(http::Router& router);
@@ -69,7 +69,7 @@ class Console {
   Live live_;
   BusyLocks busy_locks_;
   std::function<std::string(std::string_view)> redis_;
-  std::function<std::string(std::string_view)> backups_;
+  std::map<uint8_t, std::function<std::string(std::string_view)>> handlers_;
 };
 
 }  // namespace quorate::server
