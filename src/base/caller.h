@@ -68,6 +68,7 @@ class Caller {
   // Returns the request categories, such as kDangerous, that the caller may not use in this service
   // and scope.
   [[nodiscard]] uint8_t denied_in(Place place) const;
+  [[nodiscard]] const std::vector<Grant>& grants() const { return grants_; }
   // Returns the grants that apply to this service and scope.
   [[nodiscard]] std::vector<const Grant*> grants_in(Place place) const;
   // True if the caller may manage the cluster itself: members, users, and everything else that

@@ -458,6 +458,10 @@ void fail_from(const Responder& responder, const Status& status, const state::Or
   Response response = error_response(status, details);
   if (!origin.node.none()) {
     add_origin(origin, response);
+    if (status.code() == Code::kTimeout || status.code() == Code::kUnavailable ||
+        status.code() == Code::kUnknownOutcome) {
+      response.timed_out_group = origin.group;
+    }
   }
   responder.send(std::move(response));
 }

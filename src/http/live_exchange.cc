@@ -162,6 +162,7 @@ void LiveExchange::send(Response response) {
 }
 
 void LiveExchange::on_gone(UniqueFunction<void()> gone) {
+  is_blocking_ = true;
   const std::shared_ptr<Connection> connection = connection_.lock();
   if (!answered_ && connection) {
     connection->watch_client(std::move(gone));

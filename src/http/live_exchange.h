@@ -38,6 +38,8 @@ class LiveExchange final : public Exchange, public std::enable_shared_from_this<
   [[nodiscard]] bool is_long_work() const;
   [[nodiscard]] Router::Route* route() const { return route_; }
   [[nodiscard]] Instant begun() const { return begun_; }
+  // True if the request waits on purpose, for example for a lock.
+  [[nodiscard]] bool is_blocking() const { return is_blocking_; }
   [[nodiscard]] bool keep_alive() const { return message_.keep_alive(); }
   [[nodiscard]] bool old_version() const { return message_.version() < 11; }
 
@@ -51,6 +53,7 @@ class LiveExchange final : public Exchange, public std::enable_shared_from_this<
   std::unique_ptr<Unpacker> unpacker_;  // set while the body is being decompressed
   Router::Route* route_ = nullptr;
   bool answered_ = false;
+  bool is_blocking_ = false;
 };
 
 }  // namespace quorate::http

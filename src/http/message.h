@@ -18,6 +18,7 @@
 
 #include "base/caller.h"
 #include "base/function.h"
+#include "base/ids.h"
 #include "base/status.h"
 
 namespace quorate::http {
@@ -49,6 +50,7 @@ struct Response {
   std::string body = {};
   std::vector<std::pair<std::string_view, std::string>> headers = {};  // names are literals
   bool is_encoded = false;  // the body is already compressed, and Content-Encoding is set
+  std::optional<GroupId> timed_out_group = {};  // set if a group has not served the request in time
 };
 
 // Returns {"error":{"code","message","retry","details"}} with the HTTP status for the code.

@@ -100,6 +100,10 @@ void Connection::answer(const LiveExchange& exchange, Response response) {
     output().add(std::move(response.body));
   }
   count_output();  // update the budget before other connections check it
+  if (response.timed_out_group.has_value() && !exchange.is_blocking() &&
+      shared_->options.on_timeout) {
+    shared_->options.on_timeout(*response.timed_out_group, exchange.begun(), exchange.request());
+  }
   shared_->count(exchange.route(), response.status, shared_->now() - exchange.begun());
   note(exchange, response.status);
   end_answer(keep_alive);

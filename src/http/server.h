@@ -63,6 +63,9 @@ struct ServerOptions {
   std::optional<Hosts> hosts;
   // Returns the identity of the cluster, or an empty text while this node does not know it.
   std::function<std::string()> identity = [] { return std::string(); };
+  // Called for a response with a timed_out_group, unless the request has waited on purpose. May be
+  // empty.
+  std::function<void(GroupId group, Instant begun, const Request& request)> on_timeout = {};
 };
 
 class Server {

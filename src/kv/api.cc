@@ -221,10 +221,13 @@ struct Api::Join {
     if (status.ok()) {
       ++succeeded;
       add(*part, sum);
-      merge_origin(part_origin, origin);
+      if (failure.ok()) {
+        merge_origin(part_origin, origin);
+      }
     } else if (failure.ok() || row_of(failure.code()).retry == Retry::kNo ||
                status.code() == Code::kUnknownOutcome) {
       failure = status;
+      origin = part_origin;
     }
     if (--left > 0) {
       return;

@@ -82,12 +82,11 @@ struct Retries {
   std::map<std::string_view, Kind> kinds;
 };
 
-// The most recent request that waited for seconds and then failed, although its group had a leader.
-// The server then reports itself unready.
+// The most recent request that waited for seconds and then failed. The server then reports itself
+// unready.
 //
-// The node itself records only ordinary writes. A user who may only read can make their own scripts
-// and reads time out, and must not be able to make every node unready in that way. So their
-// frontend, which knows the user, reports them to Node::note_timeout().
+// The node itself records only ordinary writes. The frontends report the other requests to
+// Requests::note_timeout(), because only they know the rights of the user (timeouts.h).
 struct RequestTimeout {
   // A shorter wait does not count, because clients can choose very short timeouts.
   static constexpr Duration kWaitMin = Duration::seconds(5);

@@ -72,7 +72,7 @@ TEST(fair_queue, the_flows_that_are_least_ahead_are_forgotten_first) {
   for (uint32_t user = 100; user < 1'000; ++user) {
     queue.charge({.user = user, .script = user}, Duration::millis(2));
   }
-  EXPECT_GE(queue.rank_of(kAda).user, Duration::seconds(5));
+  EXPECT_EQ(queue.rank_of(kAda).user, Duration::millis(5'250));
   EXPECT_EQ(queue.rank_of(kBob).user, Duration());
 }
 

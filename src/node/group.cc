@@ -128,7 +128,25 @@ void Group::query(WaitingRead read, state::ReadMode mode) {
         answer);
     return read.done(Status(), answer, state_.origin());
   }
+  if (const std::optional<TimedOutRequest> late = decode_timeout_query(read.body, context_.now)) {
+    std::string answer;
+    state::encode_status(
+        counts_timeout(*late) ? Status() : Status(Code::kNotFound, "the timeout does not count"),
+        answer);
+    return read.done(Status(), answer, state_.origin());
+  }
   queries_.add(std::move(read), mode);
+}
+
+// A change of leader explains a failure, and the new leader may well be serving.
+bool Group::counts_timeout(const TimedOutRequest& request) const {
+  if (raft().leader().none() || role_changed_at_ > request.begun) {
+    return false;
+  }
+  const Instant now = context_.clock.now();
+  return !request.may_be_self_inflicted ||
+         (!queries_.backlog_times().is_heavy(request.user, now) &&
+          (!leads() || writes_.is_saturated_by_others(request.user, now)));
 }
 
 void Group::heartbeat(WaitingRead beat) {

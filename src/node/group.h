@@ -241,10 +241,9 @@ class Group final : public Ticked, private SnapshotInstaller::Owner {
   [[nodiscard]] GroupId id() const { return log_.id(); }
   [[nodiscard]] const raft::Node& raft() const { return log_.raft(); }
   [[nodiscard]] const state::GroupMachine& machine() const { return state_.machine(); }
-  // True if this replica has known the same leader from `since` until now.
-  [[nodiscard]] bool has_leader_since(Instant since) const {
-    return !raft().leader().none() && role_changed_at_ <= since;
-  }
+  // Returns false if this replica knows that the request must not make its node unready
+  // (timeouts.h). If the timeout may be self-inflicted, only the leader's `true` is final.
+  [[nodiscard]] bool counts_timeout(const TimedOutRequest& request) const;
   [[nodiscard]] bool leads() const { return log_.leads(); }
   [[nodiscard]] Index applied() const { return state_.applied(); }
   [[nodiscard]] GroupView view() const;

@@ -467,16 +467,6 @@ void Node::on_resized() {
 
 // ---- local reads --------------------------------------------------------------------------------
 
-// A change of leader explains a failure, and the new leader may well be serving.
-void Node::note_timeout(GroupId id, Instant begun, bool may_be_self_inflicted) {
-  Group* const here = replicas_.find(id);
-  const Instant now = context_.clock.now();
-  if (here != nullptr && now - begun >= RequestTimeout::kWaitMin && here->has_leader_since(begun) &&
-      (!may_be_self_inflicted || here->writes().is_saturated(now))) {
-    context_.request_timeout = {id, now};
-  }
-}
-
 state::LocalRead Node::peek(GroupId id, state::ServiceId service) {
   Group* const here = group(id);
   return here == nullptr || !failure().ok() ? state::LocalRead{} : here->state().peek(service);

@@ -142,9 +142,6 @@ class Node final : public state::Proposer,
   [[nodiscard]] std::optional<RequestTimeout> request_timeout() const {
     return context_.request_timeout;
   }
-  // Records that a client's request has failed after it had waited for the group since `begun`. A
-  // failure that `may_be_self_inflicted` counts only if long commands have saturated the group.
-  void note_timeout(GroupId id, Instant begun, bool may_be_self_inflicted);
   // Null if this node holds no replica of the group.
   [[nodiscard]] Group* group(GroupId id) { return replicas_.find(id); }
   [[nodiscard]] const Group* group(GroupId id) const { return replicas_.find(id); }

@@ -17,9 +17,10 @@ const Status kJumped(Code::kUnknownOutcome,
                      "a snapshot replaced the log before the result was known");
 const Status kProposedLate(Code::kUnknownOutcome, "no response from the group in time");
 const Status kLateUnstarted(Code::kTimeout, "the command could not be proposed in time");
-const Status kEndless(Code::kResourceExhausted,
-                      "a similar request of this user has just reached the time limit; try again",
-                      Reason::kOverloaded);
+const Status kEndless(
+    Code::kResourceExhausted,
+    "another call of this script or command has just hit the time limit; try again",
+    Reason::kOverloaded);
 const Status kGone(Code::kUnknownOutcome, "the replica was shut down before the result was known");
 
 // Emptied vectors are kept for reuse, to save allocations. These limits on their number and

@@ -67,6 +67,10 @@ class Proposals {
   }
   // Splits the oldest batch after its first `count` commands. REQUIRES: next_batch() was called.
   void cut_next(size_t count);
+  // Returns the sender of a command of the oldest batch, if that command is speculative.
+  [[nodiscard]] std::optional<Sender> sender_in_next(size_t ordinal) const {
+    return full_.front().commands[ordinal].sender;
+  }
   // Records how long the first commands of the oldest batch have run speculatively, for reorder().
   void charge_next(std::span<const Duration> times);
   // Separates the waiting speculative commands from the other waiting commands, and sorts them by

@@ -132,7 +132,8 @@ bool Queries::serve_granted() {
     sort_backlog(served);
     backlog_->sort_at = begun + kSortInterval;
   }
-  Instant now = backlog_ == nullptr ? begun : context_.clock.now();  // nobody pays for sorting
+  // No flow is charged for the time that sorting took.
+  Instant now = backlog_ == nullptr ? begun : context_.clock.now();
   for (size_t done = 0; done < served.size();) {
     const std::optional<uint32_t> flow = served[done].flow;
     serve(served[done]);
@@ -142,6 +143,7 @@ bool Queries::serve_granted() {
     const Instant before = std::exchange(now, context_.clock.now());
     if (backlog_ != nullptr && flow.has_value()) {
       backlog_->fair_queue.charge({.user = *flow}, now - before);
+      backlog_times_.add(*flow, now - before, now);
     }
     if (now - begun >= kServeTime) {
       served.erase(served.begin(), served.begin() + static_cast<ptrdiff_t>(done));

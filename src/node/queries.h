@@ -22,6 +22,7 @@
 #include "node/group_log.h"
 #include "node/group_state.h"
 #include "node/reads.h"
+#include "node/timeouts.h"
 #include "node/turns.h"
 
 namespace quorate::node {
@@ -69,6 +70,8 @@ class Queries {
 
   [[nodiscard]] size_t pending() const { return reads_.pending(); }
   [[nodiscard]] bool has_granted() const { return reads_.has_granted(); }
+  // The time that each flow has taken while there was a backlog.
+  [[nodiscard]] const UserTimes& backlog_times() const { return backlog_times_; }
 
  private:
   // Exists while each call of serve_granted() runs out of time.
@@ -91,6 +94,7 @@ class Queries {
   CacheGate& gate_;
   Reads reads_;
   std::unique_ptr<Backlog> backlog_;
+  UserTimes backlog_times_;
 };
 
 }  // namespace quorate::node

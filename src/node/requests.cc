@@ -13,6 +13,7 @@ namespace quorate::node {
 
 Requests::Requests(const World& world, Context& context, const Parts& parts, uint64_t incarnation)
     : context_(context),
+      registry_(world.registry),
       replicas_(parts.replicas),
       peers_(parts.peers),
       turns_(parts.turns),
@@ -84,22 +85,44 @@ void Requests::forward(std::unique_ptr<Forwarded> command) {
   }
 }
 
-// Makes a forwarded command record a RequestTimeout. A failure after a change of leader is not
-// recorded, because the new leader may well be serving.
+// Makes a forwarded write report its timeout.
 void Requests::watch_for_timeout(Forwarded& command) {
-  const Group* const here = replicas_.find(command.group);
-  if (here == nullptr || here->raft().leader().none() || !here->state().is_whole() ||
-      here->machine().effort_of(command.service, command.body) == state::Effort::kSpeculative) {
+  const std::string_view body = state::without_stand_in(state::without_routing(command.body));
+  if (registry_.has(command.service) &&
+      registry_.empty(command.service).effort_of(body) == state::Effort::kSpeculative) {
     return;
   }
-  command.done = [this, group = command.group, leader = here->raft().leader(), begun = now(),
-                  done = std::move(command.done)](const Status& status, std::string_view answer,
-                                                  const state::Origin& origin) mutable {
-    if (!status.ok() && now() - begun >= RequestTimeout::kWaitMin && leader == leader_of(group)) {
-      context_.request_timeout = {group, now()};
+  command.done = [this, group = command.group, begun = now(), done = std::move(command.done)](
+                     const Status& status, std::string_view answer,
+                     const state::Origin& origin) mutable {
+    if (!status.ok()) {
+      note_timeout(group, {begun});
     }
     done(status, answer, origin);
   };
+}
+
+void Requests::note_timeout(GroupId id, const TimedOutRequest& request) {
+  constexpr Duration kTimeout = Duration::seconds(2);
+  const Group* const here = replicas_.find(id);
+  if (now() - request.begun < RequestTimeout::kWaitMin ||
+      (here != nullptr && !here->counts_timeout(request))) {
+    return;
+  }
+  if (here != nullptr && !request.may_be_self_inflicted) {
+    context_.request_timeout = {id, now()};
+    return;
+  }
+  const std::string query = encode_timeout_query(request, now());
+  read(ForwardKind::kQuery, {id, state::ServiceId::kNode, {}, query, kTimeout},
+       [this, id](const Status& status, std::string_view answer, const state::Origin&) {
+         // A node without a replica has no other way to notice that the group has no leader.
+         const bool is_leaderless =
+             status.code() == Code::kUnavailable && replicas_.find(id) == nullptr;
+         if (is_leaderless || (status.ok() && state::code_of(answer) == Code::kOk)) {
+           context_.request_timeout = {id, now()};
+         }
+       });
 }
 
 Term Requests::term_led(GroupId id) const { return replicas_.term_led(id); }

@@ -22,6 +22,7 @@
 #include "node/founding.h"
 #include "node/pacer.h"
 #include "node/reads.h"
+#include "node/timeouts.h"
 #include "node/turns.h"
 #include "rpc/calls.h"
 
@@ -116,6 +117,9 @@ class Requests final : private ForwardRoutes, private Pacer::Host {
   void read(ForwardKind kind, const state::Query& query, state::Done done);
   [[nodiscard]] state::LocalRead read_here(GroupId id, state::ServiceId service,
                                            state::ReadMode mode);
+  // Reports a request that has waited for the group and then failed. If that counts (timeouts.h),
+  // a RequestTimeout is recorded, possibly after a round trip to the leader.
+  void note_timeout(GroupId id, const TimedOutRequest& request);
 
   // ---- from its groups --------------------------------------------------------------------------
   // The term in which this node leads the group, or zero if it does not.
@@ -200,6 +204,7 @@ class Requests final : private ForwardRoutes, private Pacer::Host {
                                         state::ReadMode asked) const;
 
   Context& context_;
+  const state::Registry& registry_;
   Replicas& replicas_;
   Peers& peers_;
   Turns& turns_;

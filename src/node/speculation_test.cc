@@ -261,7 +261,9 @@ TEST_F(Tallies, the_leader_and_the_sender_record_a_write_that_times_out) {
 
 TEST_F(Tallies, a_timeout_that_the_client_may_have_caused_counts_only_during_long_commands) {
   const auto counts = [&](NodeId at, Duration waited, bool may_be_self_inflicted) {
-    node(at).note_timeout(kTallyGroup, node(at).clock().now() - waited, may_be_self_inflicted);
+    node(at).requests().note_timeout(kTallyGroup,
+                                     {node(at).clock().now() - waited, may_be_self_inflicted});
+    run_for(Duration::millis(20));
     return node(at).request_timeout().has_value();
   };
   const Duration wait = RequestTimeout::kWaitMin;
@@ -271,11 +273,48 @@ TEST_F(Tallies, a_timeout_that_the_client_may_have_caused_counts_only_during_lon
   EXPECT_FALSE(counts(leader(), wait, true));
   EXPECT_FALSE(counts(leader(), wait / 2, false));
   EXPECT_TRUE(counts(leader(), wait, false));
+  run_for(Duration::seconds(60));  // the leader forgets the user's script
   (void)hold(leader(), "long");
   run_for(Duration::millis(500));
   EXPECT_FALSE(counts(follower(), wait, true));
   run_for(Duration::seconds(1));
   EXPECT_TRUE(counts(follower(), wait, true));
+}
+
+TEST_F(Tallies, a_follower_asks_the_leader_whose_scripts_have_caused_a_timeout) {
+  const auto counts = [&](uint32_t user) {
+    Node& asking = node(follower());
+    asking.requests().note_timeout(kTallyGroup,
+                                   {asking.clock().now() - RequestTimeout::kWaitMin, true, user});
+    run_for(Duration::millis(100));
+    return asking.request_timeout().has_value();
+  };
+  const uint32_t innocent = Sender().user + 1;
+  run_for(RequestTimeout::kWaitMin);
+  EXPECT_FALSE(counts(innocent));
+  (void)await(hold(leader(), "peek"));
+  (void)hold(leader(), "peek");  // the leader must answer while a script runs
+  EXPECT_FALSE(counts(Sender().user));
+  EXPECT_TRUE(counts(innocent));
+}
+
+TEST_F(Tallies, a_node_without_a_replica_records_a_timeout) {
+  run_for(RequestTimeout::kWaitMin);
+  Node& asking = node(follower());
+  asking.replicas().destroy(kTallyGroup);
+  asking.requests().note_timeout(kTallyGroup, {asking.clock().now() - RequestTimeout::kWaitMin});
+  run_for(Duration::millis(100));
+  EXPECT_TRUE(asking.request_timeout().has_value());
+}
+
+TEST_F(Tallies, a_leader_that_removes_itself_leaves_later_commands_to_its_successor) {
+  const NodeId removed = leader();
+  ASSERT_TRUE(group(removed).propose_config({{{raft::ChangeKind::kRemove, removed}}}).ok());
+  const Index last = last_index();
+  Heard later = propose(removed, "add");
+  group(removed).work(node(removed).clock().now());
+  EXPECT_EQ(group(removed).raft().last_index(), last);
+  EXPECT_EQ(await(later), "2");
 }
 
 TEST_F(Tallies, a_replica_that_is_removed_ends_its_long_command) {

@@ -271,7 +271,10 @@ void Writes::end_slice(bool has_more, Instant now) {
   }
 }
 
-bool Writes::is_saturated(Instant now) const { return saturated_until_ >= now + kSaturationMin; }
+bool Writes::is_saturated_by_others(uint32_t user, Instant now) const {
+  return !script_times_.is_heavy(user, now) &&
+         (saturated_until_ >= now + kSaturationMin || script_times_.are_others_heavy(user, now));
+}
 
 void Writes::leave_round() {
   if (round_ != 0) {
@@ -321,6 +324,11 @@ void Writes::answer_speculative() {
     must_reorder_ = true;
     first_ = Proposals::First::kWrites;
     reads_first_until_ = context_.clock.now() + speculation_->duration();
+    for (size_t ordinal = 0; ordinal < speculation_->times().size(); ++ordinal) {
+      if (const std::optional<Sender> sender = proposals_.sender_in_next(ordinal)) {
+        script_times_.add(sender->user, speculation_->times()[ordinal], context_.now);
+      }
+    }
   }
   std::vector<std::string> answers = speculation_->take_answers();
   proposals_.cut_next(answers.size() + speculation_->entry_commands());

@@ -27,6 +27,7 @@
 #include "node/proposals.h"
 #include "node/queries.h"
 #include "node/speculation.h"
+#include "node/timeouts.h"
 #include "node/turns.h"
 
 namespace quorate::node {
@@ -79,8 +80,9 @@ class Writes final : private state::AnswerSink {
   // Must be called after each time slice of applying. `has_more` tells whether the slice has ended
   // before all committed entries were applied.
   void end_slice(bool has_more, Instant now);
-  // True if this replica has spent much of the last seconds on applying long commands.
-  [[nodiscard]] bool is_saturated(Instant now) const;
+  // True if this replica has spent much of the last seconds on applying long commands, or on the
+  // scripts of users other than `user`, and little on the scripts of `user`.
+  [[nodiscard]] bool is_saturated_by_others(uint32_t user, Instant now) const;
   // The groups of a node propose together, in rounds, to share syncs and frames (Rounds in
   // turns.h). Returns true once this group has applied the entry that it proposed in its round. The
   // caller must call leave_round() then, and whenever the replica's role changes.
@@ -140,7 +142,8 @@ class Writes final : private state::AnswerSink {
   Instant behind_since_ = Instant::never();
   // The end of the last time slice, if it has left a long command paused; otherwise never().
   Instant paused_at_ = Instant::never();
-  Instant saturated_until_;  // see is_saturated()
+  Instant saturated_until_;  // see is_saturated_by_others()
+  UserTimes script_times_;
   uint64_t round_ = 0;  // the replication round that this group has joined (see Rounds), or zero
   Index round_end_;     // the group leaves the round when this index is applied
 };

@@ -84,9 +84,10 @@ struct Backend {
   // encoded commands (redis::append_command), of which the group has run the first `count`.
   Duration slow_after = Duration::millis(10);
   std::function<void(Connection&, Duration, std::string_view commands, size_t count)> on_slow = {};
-  // Called when a request has failed for a temporary cause; see node::Node::note_timeout(). May be
-  // empty.
-  using OnTimeout = std::function<void(GroupId group, Instant begun, bool may_be_self_inflicted)>;
+  // Called when a request has failed for a temporary cause; see node::Requests::note_timeout(). May
+  // be empty.
+  using OnTimeout = std::function<void(GroupId group, Instant begun, const Caller* caller,
+                                       bool may_be_self_inflicted)>;
   OnTimeout on_timeout = {};
   // Called before the reply to a write is sent, so that CLIENT TRACKING with NOLOOP can recognize
   // the connection's own changes. May be empty.

@@ -375,7 +375,7 @@ void write_latencies(const Histogram& seconds, Reply& reply) {
 void run_latency_histogram(Client& client, Arguments arguments, Reply& reply) {
   Table& table = client.context().table;
   std::vector<const Table::Entry*> found;
-  // A repeated name is reported once, because a million histograms would block the event loop.
+  // A repeated name is reported once, because thousands of histograms would block the event loop.
   std::unordered_set<const Table::Entry*> named;
   for (const std::string_view name : arguments.subspan(2)) {
     if (const Table::Entry* const entry = table.find(name);

@@ -149,6 +149,7 @@ template <class Write>
 auto finish_with(Client& client, Ticket ticket, Write write_reply) {
   return [place = place_of(client, ticket), write_reply](const auto& answer,
                                                          const state::Origin& origin) {
+    place.report_if_timed_out(answer, origin);
     place.finish([&](Reply& reply) {
       if (!answer.ok()) {
         write_refusal(answer.status(), reply);
@@ -209,7 +210,8 @@ void propose_keyed(std::unique_ptr<KeyedRun> keyed) {
   KeyedRun& sent = *keyed;
   sent.place.client().context().kv.run(
       sent.group, sent.run, sent.options,
-      [keyed = std::move(keyed)](const Result<kv::Ran>& ran, const state::Origin&) mutable {
+      [keyed = std::move(keyed)](const Result<kv::Ran>& ran, const state::Origin& origin) mutable {
+        keyed->place.report_if_timed_out(ran, origin);
         if (may_have_other_protocol(keyed->options, ran.status()) &&
             !std::exchange(keyed->uses_other_protocol, true)) {
           keyed->run.is_resp3 = !keyed->run.is_resp3;
@@ -280,6 +282,7 @@ Taken send_get(Client& client, const KeyedCommand& command) {
       {client.database(), command.keys.front(), options.with_value}, client.read_options(),
       [place = place_of(client, *ticket), with_value = options.with_value](
           const Result<kv::Found>& found, const state::Origin& origin) {
+        place.report_if_timed_out(found, origin);
         place.finish([&](Reply& reply) {
           if (!found.ok() && found.status().reason() != Reason::kNoSuchKey) {
             return write_refusal(found.status(), reply);

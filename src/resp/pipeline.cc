@@ -358,6 +358,17 @@ void Pipeline::deliver(const kv::Ran& ran) {
   }
 }
 
+void report_failure(Backend& backend, const Scope& scope, const FailedRequest& request,
+                    const Status& status) {
+  if (row_of(status.code()).retry != Retry::kNo && !is_short_of_memory(status) &&
+      backend.on_timeout) {
+    // Any client can cause its own refusals, and a reader must not be able to make nodes unready.
+    backend.on_timeout(request.group, request.begun, scope.caller(),
+                       status.code() == Code::kResourceExhausted || is_reader(scope) ||
+                           request.subject == Subject::kService);
+  }
+}
+
 void Pipeline::on_failure(const Status& status) {
   if (may_have_other_protocol(sent_.options, status) &&
       !std::exchange(uses_other_protocol_, true)) {
@@ -372,12 +383,7 @@ void Pipeline::on_failure(const Status& status) {
       !connection_.is_closed()) {
     return send_later(kRetryPauseMax);
   }
-  if (row_of(status.code()).retry != Retry::kNo && !is_short_of_memory(status) &&
-      backend_.on_timeout) {
-    // Any client can cause its own refusals, and a reader must not be able to make nodes unready.
-    backend_.on_timeout(group_, deadline_ - kLeaderTimeout,
-                        status.code() == Code::kResourceExhausted || is_reader(scope_));
-  }
+  report_failure(backend_, scope_, {group_, deadline_ - kLeaderTimeout}, status);
   // The script may have called a command such as FLUSHALL, but the response that would say so is
   // lost. So write an audit log entry to be safe.
   if (status.code() == Code::kUnknownOutcome && runs_lua(sent_.commands)) {

@@ -121,6 +121,18 @@ class Pipeline {
   bool uses_other_protocol_ = false;  // sent_ is being retried with the other RESP version
 };
 
+// A request to a service can time out for reasons outside its group, such as a cache's backing
+// store.
+enum class Subject : uint8_t { kKeys, kService };
+struct FailedRequest {
+  GroupId group;
+  Instant begun;
+  Subject subject = Subject::kKeys;
+};
+// Calls Backend::on_timeout if the request has failed for a temporary cause.
+void report_failure(Backend& backend, const Scope& scope, const FailedRequest& request,
+                    const Status& status);
+
 // True if the status means that the cluster gave no definite answer to a request, for example
 // because there was no leader. The request may or may not have been executed.
 [[nodiscard]] bool is_unanswered(const Status& status);

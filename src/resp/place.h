@@ -25,6 +25,16 @@ struct Place {
   void fail(const Status& status) const {
     finish([&status](Reply& reply) { write_failure(status, reply); });
   }
+  // Lets a failure count for the node's readiness. Call it before finish() with the result of each
+  // read that does not block. The node itself reports ordinary writes.
+  template <class T>
+  void report_if_timed_out(const Result<T>& result, const state::Origin& origin,
+                           Subject subject = Subject::kKeys) const {
+    if (!result.ok() && !origin.node.none() && connection->is_awaited(ticket)) {
+      report_failure(client().context(), client().scope(),
+                     {origin.group, connection->begun_at(ticket), subject}, result.status());
+    }
+  }
   [[nodiscard]] Client& client() const { return client_of(*connection); }
 };
 

@@ -73,8 +73,10 @@ class KeyScan : public std::enable_shared_from_this<KeyScan> {
          .mode = state::kUnspecifiedRead,
          .body = body},
         [self = shared_from_this()](const Status& status, std::string_view answer,
-                                    const state::Origin&) {
-          self->on_answer(kv::result_of<kv::Page>(status, answer));
+                                    const state::Origin& origin) {
+          const Result<kv::Page> page = kv::result_of<kv::Page>(status, answer);
+          self->place_.report_if_timed_out(page, origin);
+          self->on_answer(page);
         });
   }
 
@@ -358,7 +360,9 @@ void scan_slot(const Place& place, uint16_t slot, UniqueFunction<bool(std::strin
 void start_dbsize(Client& client, Arguments, Ticket ticket) {
   client.context().kv.stats(
       {.keyspace = client.database()}, client.read_options(),
-      [place = place_of(client, ticket)](const Result<kv::Usage>& usage, const state::Origin&) {
+      [place = place_of(client, ticket)](const Result<kv::Usage>& usage,
+                                         const state::Origin& origin) {
+        place.report_if_timed_out(usage, origin);
         if (!usage.ok()) {
           return place.fail(usage.status());
         }

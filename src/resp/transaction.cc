@@ -299,7 +299,8 @@ void watch_missing_keys(const Place& place, GroupId group, std::vector<Transacti
   place.client().context().kv.stats_of(
       group, {}, {},
       [place, keys = std::move(keys)](const Result<kv::Usage>& usage,
-                                      const state::Origin&) mutable {
+                                      const state::Origin& origin) mutable {
+        place.report_if_timed_out(usage, origin);
         for (Transaction::Watched& key : keys) {
           key.since = usage.ok() ? usage->revision : Revision();
         }
@@ -323,7 +324,8 @@ void start_watch(Client& client, Arguments arguments, Ticket ticket) {
   query.keys.assign(keys.begin(), keys.end());
   auto on_items = [place, group = route.group, db = client.scope().db(),
                    names = std::vector<std::string>(keys.begin(), keys.end())](
-                      const Result<kv::Items>& items, const state::Origin&) {
+                      const Result<kv::Items>& items, const state::Origin& origin) {
+    place.report_if_timed_out(items, origin);
     std::vector<Transaction::Watched> found;
     bool has_missing = false;
     for (size_t at = 0; items.ok() && at < names.size(); ++at) {

@@ -105,7 +105,8 @@ Session::Taken flow_verb(Client& client, Arguments arguments) {
   api_of(client, command)
       .call(*command.verb, source, call_options(client),
             [place = place_of(client, *ticket), &verb = *command.verb](
-                const Result<verb::Printable>& said, const state::Origin&) {
+                const Result<verb::Printable>& said, const state::Origin& origin) {
+              place.report_if_timed_out(said, origin, Subject::kService);
               answer(place, verb, said);
             });
   return Session::Taken::kYes;

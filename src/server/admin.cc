@@ -95,7 +95,7 @@ std::string request_timeout_reason(const node::Node& node, Instant now) {
     return {};
   }
   return "a request to group " + std::to_string(last->group.value()) +
-         " has timed out although the group has a leader; look for long commands";
+         " has timed out; look for long commands and missing nodes";
 }
 
 std::string name_of(raft::Role role) {

@@ -417,6 +417,13 @@ Status Assembly::open_http() {
   }
   options.gate = gate_.get();
   options.identity = [this] { return admin_->identity(); };
+  options.on_timeout = [this](GroupId group, Instant begun, const http::Request& request) {
+    // A request to another service can time out for other reasons, such as a cache's backing store.
+    const bool is_on_keys = request.target.starts_with("/v1/kv");
+    const Caller* const caller = request.caller.get();
+    node_->requests().note_timeout(
+        group, {begun, !is_on_keys || !may_write_any_key(caller), user_hash_of(caller)});
+  };
   // Validate the Host header to prevent DNS rebinding. That is unnecessary with authentication or
   // TLS, since either one already stops the attack.
   if (gate_ == nullptr && !config_.tls()) {
@@ -478,8 +485,9 @@ Status Assembly::open_resp() {
   options.on_subscribers_dropped = [this](size_t count, std::string_view why) {
     log_.warning("subscribers", {{"disconnected", count}, {"why", why}});
   };
-  options.on_timeout = [this](GroupId group, Instant begun, bool may_be_self_inflicted) {
-    node_->note_timeout(group, begun, may_be_self_inflicted);
+  options.on_timeout = [this](GroupId group, Instant begun, const Caller* caller,
+                              bool may_be_self_inflicted) {
+    node_->requests().note_timeout(group, {begun, may_be_self_inflicted, user_hash_of(caller)});
   };
   const std::optional<Address>& sentinel = config_.sentinel_listen;
   resp_topology_ = std::make_unique<RespTopology>(

@@ -241,6 +241,18 @@ std::optional<RedisCommands> redis_commands_in(const state::BatchCommand& comman
                        .user = run->user};
 }
 
+uint32_t user_hash_of(const Caller* caller) {
+  return static_cast<uint32_t>(hash64(caller == nullptr ? std::string_view() : caller->name()));
+}
+
+bool may_write_any_key(const Caller* caller) {
+  return caller == nullptr || std::ranges::any_of(caller->grants(), [](const Caller::Grant& grant) {
+           return (grant.rights & rights::kWrite) != 0 &&
+                  (grant.service == Caller::kEveryService ||
+                   grant.service == static_cast<uint8_t>(state::ServiceId::kKv));
+         });
+}
+
 // A script is identified by the first argument of the request's first speculative command, which is
 // its source, its SHA1 or the name of its function. For a geo command, it is the key. Slow reads
 // and transactions with WATCH have no such command, and count as one script.
@@ -269,10 +281,13 @@ uint32_t flow_of_query(state::ServiceId service, std::string_view query) {
   if (service == state::ServiceId::kKv && !query.empty() && is<kv::Run, kv::Query>(query)) {
     const Result<kv::Query> decoded = kv::decode_query(query);
     if (const kv::Run* const run = decoded.ok() ? std::get_if<kv::Run>(&*decoded) : nullptr) {
+      if (!run->access.user.empty()) {
+        return static_cast<uint32_t>(hash64(run->access.user));
+      }
       Reader reader(run->commands);
       (void)reader.varint();  // the number of words
       const redis::Command* const command = redis::find_command(reader.bytes());
-      name = !run->access.user.empty() || command == nullptr ? run->access.user : command->name;
+      name = command == nullptr ? name : command->name;
     }
   }
   return static_cast<uint32_t>(hash64(name, static_cast<uint64_t>(service)));

@@ -25,7 +25,7 @@ struct Gathered {
   // The number of groups that have not answered yet.
   size_t left;
   Status failure;
-  Origin origin;
+  Origin origin;  // after a failure, that of the group that has failed
   // The encoded answer of each group; empty if it has not arrived, or was merged into another
   // answer.
   std::vector<std::string> answers;
@@ -82,12 +82,12 @@ void gather_pages(Pages pages, Done done, Gathered& all) {
 inline void gather(Proposer& proposer, const Query& query, const Gather& all, size_t at) {
   proposer.query(query,
                  [all, at](const Status& status, std::string_view answer, const Origin& origin) {
-                   if (status.ok()) {
-                     merge_origin(origin, all->origin);
-                   } else {
+                   if (!status.ok()) {
                      all->failure = status;
+                     all->origin = origin;
                    }
                    if (all->failure.ok()) {
+                     merge_origin(origin, all->origin);
                      all->answers[at] = answer;
                      all->bytes += answer.size();
                    }

@@ -294,6 +294,36 @@ def test_a_node_is_not_ready_after_a_write_has_timed_out(directory, keep):
         keep(cluster)
 
 
+def test_a_node_is_not_ready_after_a_read_has_timed_out(directory):
+    """Each kind of read gets a node of its own. The timeouts pass while the nodes are paused."""
+    with contextlib.ExitStack() as stack:
+        clusters = []
+        for request in (b"KV.GET key\r\n", b"WATCH key\r\n", b"SCAN 0\r\n",
+                        b"GET /v1/kv/key HTTP/1.1\r\nHost: localhost\r\n\r\n"):
+            cluster = Cluster(f"{directory}/{len(clusters)}", count=1, settings=ONE_PARTITION)
+            clusters.append(stack.enter_context(cluster))
+            node = cluster.start().nodes[1]
+            stack.enter_context(sent(node, long_command(node, 2 * SECONDS)))
+            wait_for_line(cluster, node, STARTED)
+            stack.enter_context(sent(node, request, node.http if b"HTTP" in request else node.resp))
+            assert node.status()["ready"]  # the node has now received the read
+            node.pause()
+        time.sleep(10.5)
+        for cluster in clusters:
+            cluster.nodes[1].resume()
+            wait_for_line(cluster, cluster.nodes[1], "a request to group 1 has timed out")
+
+
+def test_a_node_stays_ready_after_a_wait_for_a_lock_has_timed_out(directory, keep):
+    with Cluster(directory, count=1, settings=ONE_PARTITION) as cluster:
+        node = cluster.start().nodes[1]
+        http = node.client(60)
+        assert http.post("/v1/locks/lock/acquire", {"owner": "a"}).status == 200
+        answer = http.post("/v1/locks/lock/acquire", {"owner": "b", "wait": "5500ms"})
+        assert b"did not become free" in answer.body and node.ready()
+        keep(cluster)
+
+
 @pytest.mark.parametrize("role, scripts", [("writer", "different"), ("writer", "equal"),
                                            ("reader", "different")])
 def test_only_a_writers_scripts_that_time_out_make_a_node_unready(directory, tmp_path, keep, role,
@@ -321,6 +351,26 @@ def test_only_a_writers_scripts_that_time_out_make_a_node_unready(directory, tmp
             # After a timeout, the node closes the connection.
             assert failures == {b"-BUSY" if scripts == "equal" else b""}
             assert node.ready() == (role == "reader" or scripts == "equal")
+        keep(cluster)
+
+
+def test_a_readers_script_that_other_users_delay_makes_a_node_unready(directory, tmp_path, keep):
+    with Cluster(directory, count=1, settings={**STEADY, **secured(tmp_path)}) as cluster:
+        node = cluster.nodes[1]
+        node.start()
+        cluster.wait(lambda: "" if node.ready() else "the node is not ready")
+        own, *others = (token_of(node, f"user{n}", "--grant", "reader") for n in range(7))
+        with contextlib.ExitStack() as stack:
+            for token in others:
+                request = f'AUTH {token}\r\nEVAL_RO "while true do end" 0\r\n'
+                stack.enter_context(sent(node, request.encode()))
+                wait_for_line(cluster, node, " long_command ")
+            time.sleep(0.2)
+            connection = redis.Connection(port=node.resp, password=own, socket_timeout=60)
+            connection.send_command("EVAL_RO", "return 1", 0)
+            with pytest.raises(redis.RedisError):
+                connection.read_response()
+            assert not node.ready()
         keep(cluster)
 
 

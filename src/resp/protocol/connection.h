@@ -147,6 +147,11 @@ class Connection final : public listener::Connection {
   // True if the client has too many unread replies. The reply for `ticket`, and all later ones,
   // should not be produced until the client has read some.
   [[nodiscard]] bool is_congested(Ticket ticket) const;
+  [[nodiscard]] bool is_awaited(Ticket ticket) {
+    return ticket - head_ < in_flight() && !slot(ticket).done;
+  }
+  // REQUIRES: is_awaited(ticket).
+  [[nodiscard]] Instant begun_at(Ticket ticket) { return slot(ticket).begun; }
   using listener::Connection::is_closed;
   // True if the client has disconnected while its input waits for earlier commands to finish. The
   // socket is not read during that time, so this polls it explicitly.
@@ -188,9 +193,6 @@ class Connection final : public listener::Connection {
 
   void offer(Arguments arguments);
   void fail(const std::string& text);
-  [[nodiscard]] bool is_awaited(Ticket ticket) {
-    return ticket - head_ < in_flight() && !slot(ticket).done;
-  }
   // True if some parts of a multi-part reply are in the output, and the others are still to come.
   [[nodiscard]] bool is_within_reply() { return in_flight() > 0 && slot(head_).is_part; }
   [[nodiscard]] Ticket begin_push();

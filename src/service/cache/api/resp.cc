@@ -41,7 +41,8 @@ Taken get(Client& client, Arguments arguments) {
   }
   caches_of(client).call(cache::Get{arguments[1], arguments[2]}, reading(client),
                          [place = place_of(client, *ticket), wants_version](
-                             const Result<cache::Entry>& entry, const Origin&) {
+                             const Result<cache::Entry>& entry, const Origin& origin) {
+                           place.report_if_timed_out(entry, origin, Subject::kService);
                            if (entry.ok()) {
                              place.finish([&](Reply& reply) {
                                if (wants_version) {
@@ -70,7 +71,8 @@ Taken get_many(Client& client, Arguments arguments) {
   cache::GetMany verb{arguments[1], {arguments.begin() + 2, arguments.end()}};
   caches_of(client).call(verb, reading(client),
                          [place = place_of(client, *ticket), count = verb.keys.size()](
-                             const Result<cache::Entries>& entries, const Origin&) {
+                             const Result<cache::Entries>& entries, const Origin& origin) {
+                           place.report_if_timed_out(entries, origin, Subject::kService);
                            if (!entries.ok()) {
                              return place.fail(entries.status());
                            }
@@ -94,17 +96,18 @@ Taken write(Client& client, const V& verb, const std::vector<std::string_view>& 
   if (!ticket.has_value()) {
     return Taken::kLater;
   }
-  caches_of(client).call(
-      verb, call_options(client),
-      [place = place_of(client, *ticket)](const Result<typename V::Answer>& answer, const Origin&) {
-        place.finish([&](Reply& reply) {
-          if (answer.ok()) {
-            ReplySink::write(verb::Printable(*answer), V::kVerb.reply, reply);
-          } else {
-            write_failure(answer.status(), reply);
-          }
-        });
-      });
+  caches_of(client).call(verb, call_options(client),
+                         [place = place_of(client, *ticket)](
+                             const Result<typename V::Answer>& answer, const Origin& origin) {
+                           place.report_if_timed_out(answer, origin, Subject::kService);
+                           place.finish([&](Reply& reply) {
+                             if (answer.ok()) {
+                               ReplySink::write(verb::Printable(*answer), V::kVerb.reply, reply);
+                             } else {
+                               write_failure(answer.status(), reply);
+                             }
+                           });
+                         });
   return Taken::kYes;
 }
 

@@ -198,7 +198,8 @@ void ask(const Place& place, const V& verb, Write write_reply) {
   constexpr bool kIsQuery = lock::Api::kIsQuery<V>;
   place.client().context().of<lock::State>().call(
       verb, call_options(place.client()),
-      [place, write_reply](const Result<typename V::Answer>& answer, const state::Origin&) {
+      [place, write_reply](const Result<typename V::Answer>& answer, const state::Origin& origin) {
+        place.report_if_timed_out(answer, origin, Subject::kService);
         if (answer.ok()) {
           place.finish([&](Reply& reply) { write_reply(*answer, reply); });
         } else if (kIsQuery && answer.status().code() == Code::kNotFound) {

@@ -73,7 +73,8 @@ void call(Client& client, Ticket ticket, const Verb& verb, Write write_reply) {
   client.context().of<task::State>().call(
       verb, call_options(client),
       [place = place_of(client, ticket), write_reply](const Result<typename Verb::Answer>& answer,
-                                                      const state::Origin&) {
+                                                      const state::Origin& origin) {
+        place.report_if_timed_out(answer, origin, Subject::kService);
         place.finish([&](Reply& reply) {
           if (answer.ok()) {
             write_reply(*answer, reply);
