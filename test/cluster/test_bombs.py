@@ -496,10 +496,16 @@ def test_clients_that_read_nothing_share_one_limit_for_their_responses(directory
         assert resp(node, ("SET", "big", "x" * BIG)) == b"+OK\r\n"
         assert resp(node, ("RPUSH", "list", "x" * (7 << 20), "x" * (7 << 20))) == b":2\r\n"
         before = resident(node)
-        for link in [stack.enter_context(connect(node)) for _ in range(300)]:
-            link.sendall(command(*words) * 10)
-        time.sleep(6)
-        made.wait(lambda: "" if most_resident(node) > 256 << 20 else "below the limit")
+        links = [stack.enter_context(connect(node)) for _ in range(300)]
+
+        # On a slow machine, the first reads can time out before their responses reach the limit.
+        def flood():
+            for link in links:
+                with contextlib.suppress(ConnectionError):
+                    link.sendall(command(*words) * 10)
+            time.sleep(6)
+            return "" if most_resident(node) > 256 << 20 else "below the limit"
+        made.wait(flood)
         # The limit is 256 MiB, and the buffers have spare capacity.
         assert most_resident(node) - before < 700 << 20
         assert resp(node, ("PING",)) == b"+PONG\r\n"
