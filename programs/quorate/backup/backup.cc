@@ -259,8 +259,8 @@ const Command kCommands[] = {
      "  quorate backup - | tee monday.qb | quorate backup verify -\n"
      "If a majority of the nodes was lost for good, save the data of a surviving node:\n"
      "  quorate backup rescue.qb --survivor --node 10.0.0.1:8001\n"
-     "If a group is halted at a command that can be neither retried nor skipped:\n"
-     "  quorate backup rescue.qb --before 1-57-0",
+     "If a group is halted at a command that can be neither retried nor skipped, give its number\n"
+     "as in --before 1-57-0. The backup then lacks that command and the group's later ones.",
      kCreateFlags, 1, 1, with_local_path<create>},
     {"follow", "DIR", "Keep an archive: a backup, and the log of every change since then.",
      "You can restore any time since the first backup: quorate restore DIR --at TIME. While no\n"
