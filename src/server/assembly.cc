@@ -33,6 +33,7 @@
 #include "server/long_commands.h"
 #include "server/memory_watch.h"
 #include "server/node_caches.h"
+#include "server/processes.h"
 #include "server/resp_topology.h"
 #include "server/skip_votes.h"
 #include "server/version.h"
