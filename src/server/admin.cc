@@ -519,13 +519,15 @@ bool NodeAdmin::ready(std::string& why) {
                        : "; start the node with the release that the other nodes run");
     return false;
   }
+  const std::string timeout = request_timeout_reason(parts_.node, parts_.clock.now());
   if (const Duration age = parts_.long_commands.age_max(); age >= kBlockedMax) {
     why =
         "a command has been blocking its group for " + std::to_string(age.millis() / 1'000) + " s";
+    why += timeout.empty() ? "" : ", and " + timeout;
     return false;
   }
   if (serves(why)) {
-    why = request_timeout_reason(parts_.node, parts_.clock.now());
+    why = timeout;
     return why.empty();
   }
   // A duplicate node number is the likely cause of any problem that serves() found. So if another

@@ -310,8 +310,10 @@ def test_a_node_is_not_ready_after_a_read_has_timed_out(directory):
             node.pause()
         time.sleep(10.5)
         for cluster in clusters:
-            cluster.nodes[1].resume()
-            wait_for_line(cluster, cluster.nodes[1], "a request to group 1 has timed out")
+            node = cluster.nodes[1]
+            node.resume()
+            cluster.wait(lambda: "" if "has timed out" in str(node.status(60)) else "no timeout")
+            node.kill()
 
 
 def test_a_node_stays_ready_after_a_wait_for_a_lock_has_timed_out(directory, keep):
