@@ -33,6 +33,16 @@ size_t common_prefix(std::string_view a, std::string_view b) {
   return at;
 }
 
+// Counts the sorted numbers that are less than `limit`. A branch on the comparison would be
+// mispredicted half of the time, so this binary search multiplies by the result instead.
+size_t count_below(const uint32_t* numbers, size_t count, uint64_t limit) {
+  size_t low = 0;
+  for (; count > 1; count -= count / 2) {
+    low += count / 2 * size_t{numbers[low + count / 2 - 1] < limit};
+  }
+  return low + size_t{count == 1 && numbers[low] < limit};
+}
+
 }  // namespace
 
 // Returns the "head" of a key: the four bytes after the prefix that all keys of its tree node
@@ -86,62 +96,48 @@ void OrderedIndex::fit_prefix(Node& node, std::string_view key) {
   }
 }
 
-size_t OrderedIndex::lower_bound(const Node& node, std::string_view key) const {
+OrderedIndex::Bound OrderedIndex::lower_bound(const Node& node, std::string_view key) const {
   // Usually the search can skip the node's common prefix, because the separators on both sides of
   // the node guarantee that `key` shares it. The first and last node of a level (`is_open`) are
   // unbounded on one side, so there the prefix must be compared.
   if (node.is_open && node.prefix > 0 && node.count > 0) {
     const std::string_view common = entries_.key(node.refs[0]).substr(0, node.prefix);
     if (const int order = key.substr(0, node.prefix).compare(common); order != 0) {
-      return order < 0 ? 0 : node.count;
+      return {order < 0 ? 0u : node.count, false};
     }
   }
   const uint32_t head = head_of(key, node.prefix);
-  size_t low = 0;
-  // `heads` caches four bytes of each key. Binary-search it for the first element that is not less
-  // than `head`. This reads no full keys, and does not branch on the comparison.
-  for (size_t left = node.count; left > 0;) {
-    const size_t half = left / 2;
-    const bool less = node.heads[low + half] < head;
-    low = less ? low + half + 1 : low;
-    left = less ? left - half - 1 : half;
+  // `heads` caches four bytes of each key, so these searches read no full keys.
+  size_t low = count_below(node.heads, node.count, head);
+  if (low == node.count || node.heads[low] != head) {
+    return {low, false};
   }
-  // Find the end of the run of keys whose cached four bytes equal `head`. The run usually has one
-  // or two keys, so scan linearly first. Fall back to a binary search for long runs, which occur if
-  // the keys differ only in later bytes.
-  constexpr size_t kFew = 4;
-  const size_t few = std::min<size_t>(low + kFew, node.count);
-  size_t high = low;
-  while (high < few && node.heads[high] == head) {
-    ++high;
-  }
-  if (high == low + kFew) {
-    const uint32_t* const end = node.heads + node.count;
-    high = static_cast<size_t>(std::upper_bound(node.heads + high, end, head) - node.heads);
+  size_t high = low + 1;
+  if (high < node.count && node.heads[high] == head) {
+    high = count_below(node.heads, node.count, uint64_t{head} + 1);
   }
   // The keys in [low, high) have the same four cached bytes as `key`. Only these are compared in
   // full, because reading a full key may be a CPU cache miss.
   while (low < high) {
     const size_t middle = (low + high) / 2;
-    if (entries_.key(node.refs[middle]) < key) {
+    const int order = entries_.key(node.refs[middle]).compare(key);
+    if (order == 0) {
+      return {middle, true};
+    }
+    if (order < 0) {
       low = middle + 1;
     } else {
       high = middle;
     }
   }
-  return low;
-}
-
-bool OrderedIndex::has_key_at(const Node& node, size_t at, std::string_view key) const {
-  return at < node.count && node.heads[at] == head_of(key, node.prefix) &&
-         entries_.key(node.refs[at]) == key;
+  return {low, false};
 }
 
 // Returns the index of the child that may hold `key`. A key equal to a separator belongs to the
 // child on the separator's right.
 size_t OrderedIndex::child_of(const Inner& node, std::string_view key) const {
-  const size_t at = lower_bound(node, key);
-  return has_key_at(node, at, key) ? at + 1 : at;
+  const auto [at, is_equal] = lower_bound(node, key);
+  return is_equal ? at + 1 : at;
 }
 
 OrderedIndex::Fences OrderedIndex::fences_of(const Inner& node, size_t child,
@@ -189,12 +185,18 @@ void OrderedIndex::set_prefix(Node& node, size_t prefix) {
   }
 }
 
-void OrderedIndex::insert(Ref ref) {
+uint64_t OrderedIndex::begin_change(std::string_view key, const Path& path) {
+  const uint64_t slots = path.version == version_ ? path.slots : find(key).slots;
+  version_ += 2;
+  return slots;
+}
+
+void OrderedIndex::insert(Ref ref, const Path& path) {
   if (root_ == nullptr) {
     root_ = new Leaf;
     ++leaf_count_;
   }
-  const Split split = insert_into(*root_, ref, Fences{});
+  const Split split = insert_into(*root_, ref, begin_change(entries_.key(ref), path), Fences{});
   ++size_;
   if (split.separator != Slab::kNone) {
     auto* const top = new Inner;
@@ -209,11 +211,12 @@ void OrderedIndex::insert(Ref ref) {
   }
 }
 
-OrderedIndex::Split OrderedIndex::insert_into(Node& node, Ref ref, const Fences& fences) {
-  const std::string_view key = entries_.key(ref);
+OrderedIndex::Split OrderedIndex::insert_into(Node& node, Ref ref, uint64_t slots,
+                                              const Fences& fences) {
   if (node.is_leaf) {
+    const std::string_view key = entries_.key(ref);
     fit_prefix(node, key);
-    const size_t at = lower_bound(node, key);
+    const size_t at = slots;
     open_slot(node, at, head_of(key, node.prefix), ref);
     if (node.count < kSlots) {
       return {};
@@ -221,8 +224,9 @@ OrderedIndex::Split OrderedIndex::insert_into(Node& node, Ref ref, const Fences&
     return split_leaf(*leaf(&node), at + 1 == node.count && leaf(&node)->next == nullptr, fences);
   }
   Inner& here = *inner(&node);
-  const size_t child = child_of(here, key);
-  const Split below = insert_into(*here.children[child], ref, fences_of(here, child, fences));
+  const size_t child = slots % kSlots;
+  const Split below =
+      insert_into(*here.children[child], ref, slots / kSlots, fences_of(here, child, fences));
   ++here.sizes[child];
   if (below.separator == Slab::kNone) {
     return {};
@@ -298,9 +302,10 @@ OrderedIndex::Split OrderedIndex::split_inner(Inner& left, bool at_end, const Fe
   return {separator, right};
 }
 
-Ref OrderedIndex::erase(std::string_view key) {
+Ref OrderedIndex::erase(std::string_view key, const Path& path) {
   ASSERT(root_ != nullptr && size_ > 0);
-  const Ref ref = erase_from(*root_, key, Fences{});
+  const Ref ref = erase_from(*root_, begin_change(key, path), Fences{});
+  ASSERT(entries_.key(ref) == key, "the key to erase is not in the index");
   --size_;
   // Merges may have left the root with no keys and a single child. That child becomes the root.
   while (!root_->is_leaf && root_->count == 0) {
@@ -312,18 +317,17 @@ Ref OrderedIndex::erase(std::string_view key) {
   return ref;
 }
 
-Ref OrderedIndex::erase_from(Node& node, std::string_view key, const Fences& fences) {
+Ref OrderedIndex::erase_from(Node& node, uint64_t slots, const Fences& fences) {
   if (node.is_leaf) {
-    const size_t at = lower_bound(node, key);
-    ASSERT(at < node.count && entries_.key(node.refs[at]) == key,
-           "the key to erase is not in the index");
+    const size_t at = slots;
+    ASSERT(at < node.count, "the key to erase is not in the index");
     const Ref ref = node.refs[at];
     close_slot(node, at);
     return ref;
   }
   Inner& here = *inner(&node);
-  const size_t child = child_of(here, key);
-  const Ref ref = erase_from(*here.children[child], key, fences_of(here, child, fences));
+  const size_t child = slots % kSlots;
+  const Ref ref = erase_from(*here.children[child], slots / kSlots, fences_of(here, child, fences));
   --here.sizes[child];
   if (here.children[child]->count < kMergeBelow && here.count > 0) {
     merge_child(here, child, fences);
@@ -390,13 +394,13 @@ bool OrderedIndex::replace(Ref from, Ref to) {
   const std::string_view key = entries_.key(to);
   ASSERT(root_ != nullptr);
   for (Node* node = root_;;) {
-    const size_t at = lower_bound(*node, key);
+    const auto [at, is_equal] = lower_bound(*node, key);
     if (at < node->count && node->refs[at] == from) {
       node->refs[at] = to;
       return node->is_leaf;
     }
     ASSERT(!node->is_leaf, "the entry to replace is not in the index");
-    node = inner(node)->children[has_key_at(*node, at, key) ? at + 1 : at];
+    node = inner(node)->children[is_equal ? at + 1 : at];
   }
 }
 
@@ -405,6 +409,7 @@ void OrderedIndex::clear() {
     free_node(root_);
   }
   root_ = nullptr;
+  version_ += 2;
   size_ = 0;
   leaf_count_ = 0;
   inner_count_ = 0;
@@ -451,13 +456,23 @@ void OrderedIndex::Cursor::previous() {
   }
 }
 
-Ref OrderedIndex::find(std::string_view key) const {
-  const Leaf* const here = leaf_of(key);
-  if (here == nullptr) {
-    return Slab::kNone;
+OrderedIndex::Path OrderedIndex::find(std::string_view key) const {
+  Path path{.version = version_};
+  uint64_t digit = 1;
+  const Node* node = root_;
+  for (size_t levels = 1; node != nullptr && !node->is_leaf; ++levels, digit *= kSlots) {
+    ASSERT(levels < kLevelsMax);
+    const size_t child = child_of(*inner(node), key);
+    path.slots += child * digit;
+    node = inner(node)->children[child];
+    fetch_whole(*node);
   }
-  const size_t at = lower_bound(*here, key);
-  return has_key_at(*here, at, key) ? here->refs[at] : Slab::kNone;
+  if (node != nullptr) {
+    const auto [at, is_equal] = lower_bound(*node, key);
+    path.slots += at * digit;
+    path.found = is_equal ? node->refs[at] : Slab::kNone;
+  }
+  return path;
 }
 
 OrderedIndex::Cursor OrderedIndex::first() const {
@@ -488,7 +503,7 @@ OrderedIndex::Cursor OrderedIndex::at_or_after(std::string_view key) const {
   if (here == nullptr) {
     return {};
   }
-  Cursor cursor(here, lower_bound(*here, key));
+  Cursor cursor(here, lower_bound(*here, key).at);
   cursor.skip_forward();
   return cursor;
 }
@@ -498,7 +513,7 @@ OrderedIndex::Cursor OrderedIndex::before(std::string_view key) const {
   if (here == nullptr) {
     return {};
   }
-  Cursor cursor(here, lower_bound(*here, key));
+  Cursor cursor(here, lower_bound(*here, key).at);
   cursor.previous();
   return cursor;
 }
@@ -518,7 +533,7 @@ size_t OrderedIndex::rank(std::string_view key) const {
     rank = std::accumulate(parent.sizes, parent.sizes + child, rank);
     node = parent.children[child];
   }
-  return node == nullptr ? 0 : rank + lower_bound(*node, key);
+  return node == nullptr ? 0 : rank + lower_bound(*node, key).at;
 }
 
 OrderedIndex::Cursor OrderedIndex::at_rank(size_t rank) const {
@@ -541,7 +556,7 @@ size_t OrderedIndex::memory_bytes() const {
 }
 
 size_t OrderedIndex::check_node(const Node& node, const Fences& fences, size_t depth) const {
-  ASSERT(depth < 16 && node.count < kSlots);
+  ASSERT(depth < kLevelsMax && node.count < kSlots);
   ASSERT(node.is_open == is_open(fences));
   ASSERT(node.is_open ? node.count == 0 || node.prefix <= common_prefix_of(node)
                       : node.prefix == prefix_of(node, fences));

@@ -72,10 +72,20 @@ class OrderedIndex {
     size_t at_ = 0;
   };
 
+  // The result of a search. Passing it to insert() or erase() for the same key saves a second
+  // search. They ignore a path that is empty, or older than the last change of the index.
+  struct Path {
+    uint64_t slots = 0;  // the position in each node, as digits to the base kSlots; the root's last
+    uint32_t version = 0;
+    Ref found = Slab::kNone;
+  };
+
   // REQUIRES: the key is not in the index.
-  void insert(Ref ref);
+  void insert(Ref ref, const Path& path);
+  void insert(Ref ref) { insert(ref, {}); }
   // Removes the key and returns its entry. REQUIRES: the entry exists and has not been freed.
-  Ref erase(std::string_view key);
+  Ref erase(std::string_view key, const Path& path);
+  Ref erase(std::string_view key) { return erase(key, {}); }
   // These load memory into the CPU cache ahead of a search. prefetch() loads the header of the root
   // node. prefetch_leaf() reads that header, so call it a little later. If the root is a leaf, it
   // loads the rest of the node.
@@ -100,8 +110,7 @@ class OrderedIndex {
   // Frees the nodes and separators, but not the indexed entries.
   void clear();
 
-  // Returns the entry with this key, or Slab::kNone.
-  [[nodiscard]] Ref find(std::string_view key) const;
+  [[nodiscard]] Path find(std::string_view key) const;
   [[nodiscard]] Cursor first() const;
   [[nodiscard]] Cursor last() const;
   // The first entry whose key is not less than `key`.
@@ -123,6 +132,8 @@ class OrderedIndex {
   // most kMergedMax keys.
   static constexpr size_t kMergeBelow = kSlots / 4;
   static constexpr size_t kMergedMax = kSlots * 3 / 4;
+  // A Path has room for this many levels, which only about 32^10 inserts could exceed.
+  static constexpr size_t kLevelsMax = 10;
 
   struct Leaf : Node {
     Leaf* previous = nullptr;
@@ -144,14 +155,19 @@ class OrderedIndex {
     Node* right = nullptr;
   };
 
+  // The position of the first key of a node that is not less than a given key.
+  struct Bound {
+    size_t at;
+    bool is_equal;
+  };
+
   static uint32_t head_of(std::string_view key, size_t prefix);
   static bool is_open(const Fences& fences);
   static Leaf* leaf(Node* node) { return static_cast<Leaf*>(node); }
   static Inner* inner(Node* node) { return static_cast<Inner*>(node); }
   static const Inner* inner(const Node* node) { return static_cast<const Inner*>(node); }
 
-  [[nodiscard]] size_t lower_bound(const Node& node, std::string_view key) const;
-  [[nodiscard]] bool has_key_at(const Node& node, size_t at, std::string_view key) const;
+  [[nodiscard]] Bound lower_bound(const Node& node, std::string_view key) const;
   [[nodiscard]] size_t child_of(const Inner& node, std::string_view key) const;
   [[nodiscard]] static Fences fences_of(const Inner& node, size_t child, const Fences& fences);
   [[nodiscard]] const Leaf* leaf_of(std::string_view key) const;
@@ -169,13 +185,15 @@ class OrderedIndex {
   // prefix if `key` does not share it.
   void fit_prefix(Node& node, std::string_view key);
 
+  // Returns the slots of a current path to `key`, and makes all existing paths outdated.
+  [[nodiscard]] uint64_t begin_change(std::string_view key, const Path& path);
   void add_separator(Inner& node, size_t at, Ref separator);
-  Split insert_into(Node& node, Ref ref, const Fences& fences);
+  Split insert_into(Node& node, Ref ref, uint64_t slots, const Fences& fences);
   Split split_leaf(Leaf& left, bool at_end, const Fences& fences);
   Split split_inner(Inner& left, bool at_end, const Fences& fences);
   Ref make_separator(std::string_view left, std::string_view right);
 
-  Ref erase_from(Node& node, std::string_view key, const Fences& fences);
+  Ref erase_from(Node& node, uint64_t slots, const Fences& fences);
   void merge_child(Inner& parent, size_t child, const Fences& fences);
   void merge_leaves(Leaf& left, Leaf& right);
   void merge_inners(Inner& left, Inner& right, Ref separator);
@@ -185,6 +203,7 @@ class OrderedIndex {
 
   Entries& entries_;
   Node* root_ = nullptr;
+  uint32_t version_ = 1;  // always odd, so it never matches an empty Path
   size_t size_ = 0;
   size_t leaf_count_ = 0;
   size_t inner_count_ = 0;

@@ -136,16 +136,16 @@ Table::Place Table::locate(std::string_view key) const {
   place.key_ = key;
   if (is_hashed(key)) {
     place.hash_ = hash_.hash(key);
-    place.ref_ = hash_.find(place.hash_, key);
+    place.path_.found = hash_.find(place.hash_, key);
   } else {
-    place.ref_ = order_.find(key);
+    place.path_ = order_.find(key);
   }
   return place;
 }
 
 std::string_view Table::record(const Place& place) const {
   ASSERT(place.found());
-  return entries_.record(place.ref_);
+  return entries_.record(place.path_.found);
 }
 
 std::optional<std::string_view> Table::find(std::string_view key) const {
@@ -153,7 +153,7 @@ std::optional<std::string_view> Table::find(std::string_view key) const {
   if (!place.found()) {
     return std::nullopt;
   }
-  return entries_.record(place.ref_);
+  return entries_.record(place.path_.found);
 }
 
 Table::Cursor Table::any_between(std::string_view begin, std::string_view end,
@@ -183,24 +183,24 @@ void Table::insert(const Place& place, const RecordParts& record) {
   if (is_hashed(place.key_)) {
     hash_.insert(place.hash_, ref);
   }
-  order_.insert(ref);
+  order_.insert(ref, place.path_);
   digest_ += digest_of(place.key_, entries_.record(ref));
   bytes_ += place.key_.size() + record.size();
 }
 
 void Table::replace(const Place& place, const RecordParts& record) {
-  const std::string_view old = entries_.record(place.ref_);
+  const std::string_view old = entries_.record(place.path_.found);
   const uint64_t key_hash = hash64(place.key_);
   digest_ -= hash64(old, key_hash);
   bytes_ -= old.size();
-  Ref ref = place.ref_;
+  Ref ref = place.path_.found;
   if (!entries_.assign(ref, record)) {
     ref = entries_.make(place.key_, record);
     if (is_hashed(place.key_)) {
-      hash_.replace(place.hash_, place.ref_, ref);
+      hash_.replace(place.hash_, place.path_.found, ref);
     }
-    order_.replace(place.ref_, ref);
-    entries_.free(place.ref_);
+    order_.replace(place.path_.found, ref);
+    entries_.free(place.path_.found);
   }
   digest_ += hash64(entries_.record(ref), key_hash);
   bytes_ += record.size();
@@ -211,17 +211,17 @@ void Table::erase(const Place& place) {
   if (freeze_ != nullptr) {
     keep_old(place);
   }
-  const std::string_view old = entries_.record(place.ref_);
+  const std::string_view old = entries_.record(place.path_.found);
   if (journal_ != nullptr) {
     journal_->add(place.key_, old);
   }
   digest_ -= digest_of(place.key_, old);
   bytes_ -= place.key_.size() + old.size();
   if (is_hashed(place.key_)) {
-    hash_.erase(place.hash_, place.ref_);
+    hash_.erase(place.hash_, place.path_.found);
   }
-  order_.erase(place.key_);
-  entries_.free(place.ref_);
+  order_.erase(place.key_, place.path_);
+  entries_.free(place.path_.found);
 }
 
 bool Table::erase(std::string_view key) {

@@ -117,14 +117,14 @@ class Table {
   // until the table changes, and refers to the caller's key without copying it.
   class Place {
    public:
-    [[nodiscard]] bool found() const { return ref_ != Slab::kNone; }
+    [[nodiscard]] bool found() const { return path_.found != Slab::kNone; }
     [[nodiscard]] std::string_view key() const { return key_; }
 
    private:
     friend class Table;
     std::string_view key_;
     uint64_t hash_ = 0;
-    Ref ref_ = Slab::kNone;
+    OrderedIndex::Path path_;  // after a lookup in the hash index, only `found` is set
   };
 
   [[nodiscard]] Place locate(std::string_view key) const;

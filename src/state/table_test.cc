@@ -160,6 +160,29 @@ TEST(table, does_what_a_map_does) {
   }
 }
 
+// Such keys are found in the ordered index, and a change follows the path of that search.
+TEST(table, does_what_a_map_does_with_unhashed_keys_and_outdated_paths) {
+  Prng prng(testing::seed(1));
+  Table table('u');
+  std::map<std::string, std::string> model;
+  for (int step = 0; step < 100'000; ++step) {
+    const std::string key = "u" + std::to_string(prng.below(30'000) * 7'919);
+    const Table::Place place = table.locate(key);
+    ASSERT_EQ(place.found(), model.contains(key));
+    if (const std::string before = key.substr(0, key.size() - 1) + "-"; prng.bernoulli(1, 8)) {
+      table.put(before, model[before]);
+    }
+    if (place.found()) {
+      table.erase(place);
+      model.erase(key);
+    } else if (step < 50'000) {
+      table.put(place, {model[key], {}});
+    }
+  }
+  table.check_invariants();
+  EXPECT_EQ(table.size(), model.size());
+}
+
 TEST(table, shrinks_to_nothing_when_all_is_erased) {
   Prng prng(testing::seed(7));
   Table table;
