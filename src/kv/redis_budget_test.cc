@@ -202,5 +202,25 @@ TEST_F(KvBudget, a_sort_pauses_although_its_comparisons_are_charged_in_advance) 
   EXPECT_GT(yielder.count, unsorted + 50);
 }
 
+// The charges decide whether a command is undone, so an optimization must not change them.
+TEST_F(KvBudget, the_fast_paths_charge_what_the_format_level_prescribes) {
+  start({});
+  run("setrange string 5000 x;sadd few m1 m50 other;sadd small" + numbered(100, " m") +
+      ";sadd large" + numbered(200, " m"));
+  const std::pair<std::string, uint64_t> charges[] = {
+      {"bitcount string", 204},
+      {"bitcount string 3 4106", 204},
+      {"bitcount string 8185 16450 bit", 180},
+      {"keys *", 20},
+      {"zinter 3 small large small", 2641},
+      {"zdiff 4 large few missing small", 4138},
+      {"zintercard 3 small few small limit 1", 452}};
+  for (const auto& [command, steps] : charges) {
+    yielder.count = 0;  // it is called once in 256 steps
+    run(times(256, command + ";"), {.kind = kAtomic});
+    EXPECT_EQ(yielder.count, steps) << command;
+  }
+}
+
 }  // namespace
 }  // namespace quorate::kv

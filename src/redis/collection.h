@@ -98,14 +98,14 @@ class Rows {
   [[nodiscard]] Cursor before(std::string_view name) const;
   // Returns a cursor at the row with this zero-based position.
   [[nodiscard]] Cursor at_rank(uint64_t rank) const;
+  // A small set or sorted set is packed into one value and has no rows (compact.h). For such a set,
+  // returns its members decoded into the form of rows. Otherwise returns null.
+  [[nodiscard]] Decoded decoded() const;
 
  private:
   friend class Collection;
   Rows(Call& call, Collection& owner, std::string_view tag)
       : call_(&call), owner_(&owner), tag_(tag) {}
-  // A small set or sorted set is packed into one value and has no rows (compact.h). For such a set,
-  // returns its members decoded into the form of rows. Otherwise returns null.
-  [[nodiscard]] Decoded decoded() const;
   [[nodiscard]] std::string key_of(std::string_view name) const;
   [[nodiscard]] const state::Table& table() const { return call_->session.view.table(); }
 

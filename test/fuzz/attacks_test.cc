@@ -5,7 +5,8 @@
 //
 // The machine has a fraction of the real budget, so that an attack which exhausts it ends quickly.
 // An attack must end within the same fraction of the promised time, plus a share for parsing its
-// request. So a loop that is not charged to the budget makes the test fail.
+// request. So a loop that is not charged to the budget makes the test fail. Small data hides
+// the cost of cache misses, so the soak also runs the examples at real size, with the real budget.
 #include <gtest/gtest.h>
 #include <sys/resource.h>
 #include <time.h>
@@ -29,7 +30,8 @@ namespace {
 using Words = std::vector<std::string>;
 
 constexpr uint64_t kBudgetDivisor = 64;
-constexpr double kEntrySecondsMax = 10.0 / kBudgetDivisor;
+constexpr double kPromisedSeconds = 10;
+constexpr double kEntrySecondsMax = kPromisedSeconds / kBudgetDivisor;
 constexpr double kLargestRequestSeconds = 0.5;
 // The longest time without a yield, during which the node's event loop is blocked.
 constexpr double kBlockedSecondsMax = 0.2;
@@ -232,7 +234,10 @@ constexpr Shape kShapes[] = {
 
 class Victim {
  public:
-  explicit Victim(Shape shape) : shape_(shape) {
+  explicit Victim(Shape shape,
+                  redis::Budget budget = {redis::Budget().steps / kBudgetDivisor, kBudgetBytes})
+      : shape_(shape),
+        machine_(kv::State::Options{.make_interpreter = redis::make_lua, .budget = budget}) {
     load({"set", "string",
           std::string(std::min(shape.count * shape.member_bytes, limits::kValueBytesMax), 'a')});
     load({"mset", "text", std::string(1'000, 'a'), "number", "1"});
@@ -381,13 +386,25 @@ class Victim {
   const Shape shape_;
   // It is also the name of a consumer group, so it is no longer than a key.
   const std::string member_ = member_at(0).substr(0, limits::kKeyBytesMax - 1) + 'z';
-  state::HostedMachine<kv::State> machine_{
-      kv::State::Options{.make_interpreter = redis::make_lua,
-                         .budget = {redis::Budget().steps / kBudgetDivisor, kBudgetBytes}}};
+  state::HostedMachine<kv::State> machine_;
   Index index_;
   uint64_t digest_ = 0;
   std::string query_;
 };
+
+// Runs the attacks with the real budget, and prints the slow ones.
+void expect_promised_time(Shape shape, const std::vector<Attack>& attacks) {
+  Victim victim(shape, {});
+  for (const Attack& attack : attacks) {
+    const std::string name = attack.text() + ", " + std::to_string(shape.count) + " elements";
+    victim.run(attack);
+    if (victim.seconds > kPromisedSeconds / 2) {
+      std::cout << victim.seconds << " s: " << name << std::endl;
+    }
+    EXPECT_LE(victim.seconds, kPromisedSeconds) << name;
+    EXPECT_LE(victim.blocked_seconds, kBlockedSecondsMax) << name;
+  }
+}
 
 // Runs about one in `divisor` of the attacks. Those that only repeat an example meet every shape,
 // and the others one shape each.
@@ -398,6 +415,8 @@ void run_attacks(uint64_t divisor) {
   double share_max = 0;
   for (size_t shape = 0; shape < std::size(kShapes); ++shape) {
     Victim victim(kShapes[shape]);
+    // The share for parsing can hide work that is charged too little.
+    std::vector<Attack> doubtful;
     std::ofstream("/proc/self/clear_refs") << "5";  // resets the peak of the resident memory
     const uint64_t bytes_max = peak_resident_bytes() + kExtraBytesMax;
     for (size_t example = 0, number = testing::seed(0); example < examples().size(); ++example) {
@@ -416,6 +435,9 @@ void run_attacks(uint64_t divisor) {
           share = victim.seconds /
                   (kEntrySecondsMax + victim.share_of_largest_request * kLargestRequestSeconds);
         }
+        if (victim.seconds > kEntrySecondsMax && attack.mode != Mode::kScript) {
+          doubtful.push_back(attack);
+        }
         ++count;
         blocked_max = std::max(blocked_max, victim.blocked_seconds);
         share_max = std::max(share_max, share);
@@ -428,6 +450,9 @@ void run_attacks(uint64_t divisor) {
       }
     }
     victim.check_invariants();
+    if (kIsMeasured && divisor == 1) {
+      expect_promised_time(kShapes[shape], doubtful);
+    }
   }
   std::cout << count << " attacks; the slowest took " << share_max
             << " of its time limit; the longest time without a yield was " << blocked_max << " s\n";
@@ -476,6 +501,20 @@ TEST(attacks, every_row_that_can_add_data_says_so) {
 // The soak sets QUORATE_ALL_ATTACKS; the gate runs a sample.
 TEST(attacks, stay_within_the_limits_of_time_and_memory) {
   run_attacks(std::getenv("QUORATE_ALL_ATTACKS") != nullptr ? 1 : 250);
+}
+
+// Scripts are left out, because a timer stops them.
+TEST(attacks, on_a_million_elements_end_in_the_promised_time) {
+  if (std::getenv("QUORATE_ALL_ATTACKS") == nullptr || !kIsMeasured) {
+    GTEST_SKIP() << "only the soak runs this test, in a release build";
+  }
+  std::vector<Attack> attacks;
+  for (size_t example = 0; example < examples().size(); ++example) {
+    std::ranges::copy_if(attacks_on(example), std::back_inserter(attacks), [](const Attack& each) {
+      return each.position == 0 && each.mode != Mode::kScript;
+    });
+  }
+  expect_promised_time({1'000'000, 8}, attacks);
 }
 
 // The fuzzer chooses among the same attacks, with any words, in requests of up to a megabyte. Its

@@ -6,12 +6,15 @@
 #include <deque>
 #include <functional>
 #include <map>
+#include <optional>
 #include <set>
+#include <span>
 #include <utility>
 #include <vector>
 
 #include "base/limits.h"
 #include "redis/ordered/sorted_set.h"
+#include "state/slab.h"
 
 namespace quorate::redis::ordered {
 namespace {
@@ -37,6 +40,11 @@ class Combination {
     Rows members;
     uint64_t count;
     Score weight = Score::of(1);
+    // For a small set, the decoded rows that find() has not passed yet. Its Collection owns them.
+    std::optional<std::span<const compact::DecodedRows::Row>> unread = {};
+
+    // Like members.find(), with the same charge to the budget. REQUIRES: the names ascend.
+    [[nodiscard]] std::optional<std::string_view> find(Call& call, std::string_view name);
 
     // Returns a member's score times the weight. `value` is the encoded score. It is empty for a
     // member of a plain set, whose score is 1.
@@ -46,10 +54,11 @@ class Combination {
   };
 
   size_t read_option(size_t at);
-  void search(const Emit& emit) const { kind_ == kUnion ? merge(emit) : filter(emit); }
+  void search(const Emit& emit) { kind_ == kUnion ? merge(emit) : filter(emit); }
   void merge(const Emit& emit) const;
-  void filter(const Emit& emit) const;
-  void write_sorted() const;
+  void filter(const Emit& emit);
+  void prefetch_after(size_t source) const;
+  void write_sorted();
   [[nodiscard]] Score aggregated(Score total, Score score) const {
     return aggregate_ == kSum     ? or_zero(total + score)
            : aggregate_ == kLeast ? std::min(total, score)
@@ -146,21 +155,56 @@ void Combination::merge(const Emit& emit) const {
   }
 }
 
-void Combination::filter(const Emit& emit) const {
+std::optional<std::string_view> Combination::Source::find(Call& call, std::string_view name) {
+  if (unread.has_value()) {
+    call.maybe_yield();
+  } else if (const Rows::Decoded small = members.decoded()) {
+    unread = small->rows();
+  } else {
+    return members.find(name);
+  }
+  while (!unread->empty() && unread->front().name <= name) {
+    const compact::DecodedRows::Row row = unread->front();
+    unread = unread->subspan(1);
+    if (row.name == name) {
+      return row.value;
+    }
+  }
+  return std::nullopt;
+}
+
+// Thousands of small sets do not fit into the CPU cache, but a lookup in one is charged only a
+// single step. So this loads the next row of a later set, and then the bytes that it points to.
+void Combination::prefetch_after(size_t source) const {
+  constexpr size_t kDistance = 8;
+  const auto next_row = [this](size_t at) {
+    const bool has_row =
+        at < sources_.size() && sources_[at].unread && !sources_[at].unread->empty();
+    return has_row ? sources_[at].unread->data() : nullptr;
+  };
+  state::fetch_ahead(next_row(source + 2 * kDistance));
+  if (const auto* const row = next_row(source + kDistance)) {
+    state::fetch_ahead(row->name.data());
+  }
+}
+
+void Combination::filter(const Emit& emit) {
   for (Rows::Cursor at = sources_.front().members.first(); at.valid(); at.next()) {
     Score total = or_zero(sources_.front().weighted(at.value()));
-    const bool stays = std::all_of(sources_.begin() + 1, sources_.end(), [&](const Source& other) {
-      const std::optional<std::string_view> value = other.members.find(at.name());
-      total = value.has_value() ? aggregated(total, other.weighted(*value)) : total;
-      return value.has_value() != (kind_ == kDifference);
-    });
+    bool stays = true;
+    for (size_t other = 1; stays && other < sources_.size(); ++other) {
+      prefetch_after(other);
+      const std::optional<std::string_view> value = sources_[other].find(call_, at.name());
+      total = value.has_value() ? aggregated(total, sources_[other].weighted(*value)) : total;
+      stays = value.has_value() != (kind_ == kDifference);
+    }
     if (stays && !emit({member_of(at.name()), total})) {
       return;
     }
   }
 }
 
-void Combination::write_sorted() const {
+void Combination::write_sorted() {
   // The map's key is the encoded score followed by the member, which gives the order of the reply.
   // The exact score is kept as the value, because the encoding turns -0 into 0.
   std::map<std::string, Score> sorted;

@@ -1,7 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // The commands on the bits of strings. Bit 0 is the highest bit of the first byte.
 #include <algorithm>
-#include <bit>
 #include <cstring>
 #include <vector>
 
@@ -67,6 +66,9 @@ Span bit_span(int64_t first, int64_t last, uint64_t unit, std::string_view value
   return {span.begin * unit, span.end * unit};
 }
 
+// BITCOUNT and BITPOS are charged to the budget at the first word of each such block.
+constexpr uint64_t kBlockBits = 8192;
+
 // The bits that BITCOUNT or BITPOS processes in one step. These are 64 bits if the remaining range
 // begins at a byte boundary and is long enough, and otherwise a single bit. The order of the bits
 // in `bits` is unspecified.
@@ -78,12 +80,21 @@ Word word_at(Call& call, std::string_view value, Span span) {
   if (span.begin % 8 != 0 || span.end - span.begin < 64) {
     return {bit_at(value, span.begin), 1};
   }
-  if (span.begin % 8192 < 64) {
+  if (span.begin % kBlockBits < 64) {
     call.maybe_yield(8);
   }
   Word word{0, 64};
   std::memcpy(&word.bits, &value[span.begin / 8], sizeof(word.bits));
   return word;
+}
+
+// Baseline x86-64 has no instruction for this, so std::popcount would call a library function for
+// each word. The steps add up the bits in groups of 2, 4, 8 and 64.
+int64_t ones_in(uint64_t bits) {
+  bits -= bits >> 1 & 0x5555'5555'5555'5555;
+  bits = (bits & 0x3333'3333'3333'3333) + (bits >> 2 & 0x3333'3333'3333'3333);
+  bits = (bits + (bits >> 4)) & 0x0f0f'0f0f'0f0f'0f0f;
+  return static_cast<int64_t>(bits * 0x0101'0101'0101'0101 >> 56);
 }
 
 // BITCOUNT and BITPOS validate their range before they look up the key, as in Redis 7.4, so an
@@ -107,7 +118,15 @@ void bitcount(Call& call) {
   int64_t count = 0;
   for (Word word; span.begin < span.end; span.begin += word.width) {
     word = word_at(call, key.value, span);
-    count += std::popcount(word.bits);
+    count += ones_in(word.bits);
+    if (word.width == 64) {
+      // The other whole words that begin in this block need no checks, and are already charged.
+      const uint64_t end = std::min(span.end - 63, (span.begin / kBlockBits + 1) * kBlockBits);
+      for (const char* const bytes = key.value.data(); span.begin + 64 < end; span.begin += 64) {
+        std::memcpy(&word.bits, bytes + span.begin / 8 + 8, sizeof(word.bits));
+        count += ones_in(word.bits);
+      }
+    }
   }
   call.reply.integer(count);
 }

@@ -228,7 +228,14 @@ bool for_each_key(Call& call, Db db, std::string_view first, const VisitKey& vis
   const View& view = call.session.view;
   const std::string prefix = view.keys_prefix(db);
   std::string place = prefix + std::string(first);
-  for (auto at = view.table().at_or_after(place); at.valid() && at.key().starts_with(prefix);) {
+  state::Table::Cursor at = view.table().at_or_after(place);
+  // Each lookup is a cache miss in a large table. A second cursor runs ahead and prefetches them.
+  constexpr size_t kKeysAhead = 4;
+  state::Table::Cursor ahead = at;
+  for (size_t wanted = kKeysAhead; at.valid() && at.key().starts_with(prefix); ++wanted) {
+    for (; wanted > 0 && ahead.valid() && ahead.key().starts_with(prefix); --wanted, ahead.next()) {
+      (void)view.table().prefetch(ahead.key());
+    }
     place = at.key();
     const std::string_view name = std::string_view(place).substr(prefix.size());
     const uint64_t revision = view.revision();
@@ -238,7 +245,8 @@ bool for_each_key(Call& call, Db db, std::string_view first, const VisitKey& vis
     if (revision == view.revision()) {
       at.next();
     } else {
-      at = view.table().at_or_after(place + '\0');  // the change has invalidated the cursor
+      at = view.table().at_or_after(place + '\0');  // the change has invalidated the cursors
+      ahead = {};
     }
   }
   return true;
