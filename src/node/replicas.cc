@@ -127,6 +127,12 @@ raft::Options Replicas::raft_options(GroupId id) const {
                std::max(kLinkBytesMax / (parts_.storage.identity().groups + 1), kGroupBytesMin));
   result.seed =
       mix64(context_.options.seed ^ (uint64_t{id.value()} << 32) ^ context_.options.id.value());
+  // A new or rebuilt replica has no skip file, so it would apply the command.
+  for (const Skip& skip : context_.skips) {
+    if (skip.command.group == id) {
+      result.withheld.push_back(skip.command.index);
+    }
+  }
   return result;
 }
 

@@ -258,10 +258,11 @@ void SnapshotSender::serve(const raft::SnapshotRead& read, Instant now) {
   const bool wrong = reader != nullptr && !read.index.none() && reader->info().index != read.index;
   if (reader == nullptr || wrong || (read.index.none() && read.offset == 0)) {
     Result<std::unique_ptr<wal::SnapshotReader>> newest = storage_.snapshots().newest(log_.id());
-    const bool usable = newest.ok() && (read.index.none() || (*newest)->info().index == read.index);
+    const bool needs_new = !newest.ok() || precedes_skip((*newest)->info().index);
+    const bool usable = !needs_new && (read.index.none() || (*newest)->info().index == read.index);
     if (!usable) {
       readers_.erase(read.peer);
-      if (!newest.ok()) {
+      if (needs_new) {
         taker_.start();
       }
       log_.raft().on_snapshot_read_failed(read.peer, now);
@@ -286,6 +287,15 @@ void SnapshotSender::serve(const raft::SnapshotRead& read, Instant now) {
   if (last) {
     readers_.erase(read.peer);
   }
+}
+
+// Returns true if this replica has skipped a command since the snapshot. Raft withholds that entry
+// from followers, so the snapshot is of no use to them.
+bool SnapshotSender::precedes_skip(Index snapshot) const {
+  return std::ranges::any_of(context_.skips, [&](const Skip& skip) {
+    const Index index = skip.command.index;
+    return skip.command.group == log_.id() && snapshot < index && index <= state_.applied();
+  });
 }
 
 void SnapshotSender::drop_idle() {

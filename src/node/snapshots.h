@@ -104,6 +104,8 @@ class SnapshotSender : private SnapshotJob {
   void drop_idle();
 
  private:
+  [[nodiscard]] bool precedes_skip(Index snapshot) const;
+
   SnapshotTaker& taker_;
   // One reader per follower that is receiving a snapshot.
   std::map<NodeId, std::unique_ptr<wal::SnapshotReader>> readers_;

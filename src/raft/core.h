@@ -94,6 +94,7 @@ struct Leader {
   Instant beat_at;             // when the last round of heartbeats was sent
   Instant check_at;            // when to check next that a quorum is still responding
   Index first;                 // the first entry of this leader's term
+  Index withheld;              // the last of Options::withheld before `first`, or zero
   uint64_t settled_round = 0;  // the newest heartbeat round that a quorum has answered
   // The number of the first heartbeat round after the group's last idle (quiet) period.
   uint64_t waking_round = 0;
@@ -246,6 +247,7 @@ struct Node::Core {
   [[nodiscard]] Result<Index> propose(EntryKind kind, Stamp at, Buffer payload);
   void append_own(EntryKind kind, Stamp at, Buffer payload);
   [[nodiscard]] bool wants_pump(const Progress& peer) const;
+  [[nodiscard]] Index last_unsendable() const;
   void pump_all();
   void pump(Progress& peer);
   void repeat_probe(Progress& peer);

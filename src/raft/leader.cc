@@ -21,6 +21,9 @@ void Node::Core::become_leader() {
   receiving.reset();  // drop a partly received snapshot: a leader has all committed entries
   Leader& leader = role.emplace<Leader>();
   leader.first = log.last().next();
+  for (const Index index : options.withheld) {
+    leader.withheld = std::max(leader.withheld, index < leader.first ? index : Index());
+  }
   leader.busy_at = now;
   leader.beat_at = now;
   leader.rounds.begin(now);
@@ -502,6 +505,9 @@ bool Node::Core::wants_pump(const Progress& peer) const {
   return peer.flow != Flow::kReplicate || peer.next <= log.last();
 }
 
+// A follower that lacks this entry can only catch up from a snapshot.
+Index Node::Core::last_unsendable() const { return std::max(log.base(), lead().withheld); }
+
 void Node::Core::pump_all() {
   for (Progress& peer : lead().peers) {
     pump(peer);
@@ -513,7 +519,7 @@ void Node::Core::pump_all() {
 // follower gets a snapshot.
 void Node::Core::pump(Progress& peer) {
   while (peer.may_append(options)) {
-    if (peer.next <= log.base()) {
+    if (peer.next <= last_unsendable()) {
       peer.become_snapshot();
       break;
     }
@@ -541,7 +547,7 @@ void Node::Core::pump(Progress& peer) {
 // is repeated without its entries. Resending them after each heartbeat would saturate a slow link
 // and delay all groups that use it.
 void Node::Core::repeat_probe(Progress& peer) {
-  if (peer.waiting && peer.next > log.base()) {
+  if (peer.waiting && peer.next > last_unsendable()) {
     return send_append(peer, {});
   }
   peer.waiting = false;  // the follower needs a snapshot
@@ -588,7 +594,7 @@ void Node::Core::on_acknowledgement(Progress& peer, Index index) {
     return;
   }
   const bool has_advanced = peer.acknowledge(index);
-  if (peer.flow == Flow::kSnapshot && peer.match >= log.base()) {
+  if (peer.flow == Flow::kSnapshot && peer.match >= last_unsendable()) {
     peer.become_probe();  // the follower has caught up without the snapshot
   }
   pump_due = pump_due || wants_pump(peer);

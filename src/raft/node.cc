@@ -1058,9 +1058,9 @@ void Node::Core::on_snapshot_read(NodeId node, SnapshotPiece piece) {
   if (peer == nullptr || peer->flow != Flow::kSnapshot || piece.offset != peer->snapshot_offset) {
     return;
   }
-  if (piece.snapshot.index < log.base()) {
-    // This snapshot is too old to send: the entries that follow it are already compacted, so the
-    // follower could not catch up after installing it.
+  if (piece.snapshot.index < last_unsendable()) {
+    // This snapshot is too old to send: the entries that follow it are compacted or withheld, so
+    // the follower could not catch up after installing it.
     return on_snapshot_read_failed(node);
   }
   if (peer->snapshot_index.none()) {
@@ -1080,6 +1080,9 @@ void Node::Core::on_snapshot_read_failed(NodeId node) {
   Progress* peer = std::holds_alternative<Leader>(role) ? find_peer(node) : nullptr;
   if (peer != nullptr && peer->flow == Flow::kSnapshot) {
     peer->become_probe();
+    // The follower may have the withheld entry after all. Without its acknowledgements, this leader
+    // might never commit an entry, and so never get a snapshot that is new enough.
+    peer->next = std::max(peer->next, lead().withheld.next());
     peer->waiting = true;
   }
 }

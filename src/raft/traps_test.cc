@@ -57,6 +57,55 @@ TEST_F(traps, a_follower_whose_entries_were_lost_on_the_way_gets_them_again) {
   EXPECT_EQ(node(2).last_index(), node(1).last_index());
 }
 
+class withholding : public traps {
+ protected:
+  // Node 1 leads again afterwards, but has not heard from its followers in the new term.
+  void restart_leader(Index withheld) {
+    cluster_->crash(1);
+    cluster_->at(1).options.withheld = {withheld, Index(1'000)};
+    cluster_->start(1);
+    pause(1'000);
+    campaign(1);
+    for (int round = 0; round < 2 && cluster_->leader() != 1; ++round) {
+      deliver(1, 2);
+      deliver(2, 1);
+    }
+    ASSERT_EQ(cluster_->leader(), 1u);
+  }
+};
+
+TEST_F(withholding, a_follower_that_lacks_the_entry_waits_for_a_later_snapshot) {
+  isolate(3);
+  propose(1, "early");
+  run(60);
+  cluster_->take_snapshot(1, node(1).applied());
+  propose(1, "skipped");
+  run(60);
+  const Index withheld = node(1).last_index();
+  restart_leader(withheld);
+  cluster_->cuts.clear();
+  run(2'000);
+  EXPECT_GT(node(2).commit(), withheld);
+  EXPECT_LT(node(3).last_index(), withheld.previous());
+  cluster_->take_snapshot(1, withheld.previous());
+  run(2'000);
+  EXPECT_GT(node(3).first_index(), withheld);
+  EXPECT_EQ(node(3).commit(), node(1).commit());
+}
+
+TEST_F(withholding, a_follower_that_has_the_entry_needs_no_snapshot_after_a_reconnect) {
+  isolate(3);
+  propose(1, "skipped");
+  run(60);
+  const Index withheld = node(1).last_index();
+  restart_leader(withheld);
+  cluster_->network.clear();
+  node(1).on_link(NodeId(2), true, cluster_->now);
+  cluster_->drain(1);
+  run(200);
+  EXPECT_GT(node(1).commit(), withheld);
+}
+
 TEST_F(traps, a_retried_read_index_never_answers_with_a_stale_one) {
   std::vector<ReadReady> answers;
   cluster_->on_read = [&](uint32_t, const ReadReady& read) { answers.push_back(read); };

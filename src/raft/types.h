@@ -143,6 +143,10 @@ struct Options {
   // only a sixteenth of this.
   size_t cached_bytes_max = 4 * 1024 * 1024;
   uint64_t seed = 1;
+  // Committed entries that this replica, as a leader, must not pass on. A follower that lacks one
+  // gets a later snapshot instead, and waits if there is none yet. An index has no effect in a term
+  // that begins at or before it, because the entry was then not committed.
+  std::vector<Index> withheld = {};
 };
 
 // Timing information about the other members, passed to Node::set_timing().
