@@ -24,6 +24,15 @@ CrashFile::Record* crash_record_of(GroupId id, CrashFile* file) {
 
 }  // namespace
 
+void CrashFile::bind_to(uint64_t file_identity) {
+  for (Record& record : groups) {
+    if (identity != 0 && identity != file_identity && record.mark.entry != 0) {
+      record.mark = {};
+    }
+  }
+  identity = file_identity;
+}
+
 // Counts a crash for each log entry that the previous process was applying when it died. The file
 // is memory-mapped. Unused records are left untouched, so that their pages stay clean and the
 // kernel need not write them to disk.
@@ -110,6 +119,13 @@ CrashGuard::CrashGuard(GroupId id, Context& context, Index last)
 CrashGuard::~CrashGuard() {
   stop_recording();
   context_.completion_marks.erase(&mark_);
+}
+
+std::optional<CommandId> CrashGuard::suspect() const {
+  if (record_ == nullptr || record_->suspect == 0) {
+    return std::nullopt;
+  }
+  return CommandId{id_, Index(record_->suspect), record_->command};
 }
 
 bool CrashGuard::must_wait(Index index) const {

@@ -45,6 +45,9 @@ struct CrashFile {
     CompletionMark::Position mark;
   };
 
+  // Forgets the completion marks if this file is a copy, because the original data directory may
+  // have completed more commands since. Must be called before on_start().
+  void bind_to(uint64_t file_identity);
   // Called at startup. If the previous process died while it was applying an entry, counts a crash
   // for that entry. `current_boot` identifies the current boot of the machine (Options::boot). The
   // caller must sync the file before any entry is applied.
@@ -53,6 +56,7 @@ struct CrashFile {
 
   uint64_t valid_for;  // derived from the boot ID, or a constant after a clean stop
   std::array<Record, kSlots + 1> groups;
+  uint64_t identity;  // see bind_to(); zero until its first call
 };
 
 class CrashGuard {
@@ -132,6 +136,8 @@ class CrashGuard {
   // Returns the time at which repeated crashes or an unconfirmed skip halted the replica, or
   // never() if it is not halted for these reasons.
   [[nodiscard]] Instant halted_at() const { return halted_at_; }
+  // Returns the command at which the node has last crashed, unless it has applied that entry since.
+  [[nodiscard]] std::optional<CommandId> suspect() const;
   // Returns which entry and command crashed the node, and how often. REQUIRES: must_halt() has
   // returned true.
   [[nodiscard]] const CrashFile::Record& crashes() const { return *record_; }

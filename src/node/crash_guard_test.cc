@@ -112,6 +112,16 @@ TEST_F(Crashes, a_clean_stop_keeps_the_completion_mark_across_a_reboot) {
   EXPECT_TRUE(may_skip(entry_.next()));
 }
 
+TEST_F(Crashes, a_copy_of_the_file_has_no_completion_mark) {
+  file_->bind_to(1);
+  for (const bool is_copy : {false, true}) {
+    stop();
+    file_->bind_to(is_copy ? 2 : 1);
+    EXPECT_EQ(file_->groups[kGroup.value()].mark.entry == 0, is_copy);
+    ASSERT_TRUE(start().ok());
+  }
+}
+
 TEST_F(Crashes, a_saved_mark_never_stays_below_a_later_write) {
   const auto durable = std::make_shared<CrashFile>();
   options_.sync_crash_file = [this, durable] {

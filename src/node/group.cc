@@ -570,7 +570,7 @@ Status Group::skip_command(const raft::Entry& entry) {
                                  saved.status().message());
   }
   state_.skip_command();
-  taker_.request();  // with a snapshot, a new replica never sees this entry
+  taker_.request();  // a replica that lacks this entry can only get a snapshot
   return Status::success();
 }
 
@@ -578,7 +578,8 @@ Status Group::check_never_completed(const CommandId& command) const {
   const auto refusal = [](const char* why) { return Status(Code::kPreconditionFailed, why); };
   if (!guard_.mark().is_known()) {
     return refusal(
-        "may have completed the command before it was killed, lost power or lost its data");
+        "may have completed the command before it was killed or lost power, or before its data "
+        "was deleted or copied");
   }
   if (applied() >= command.index ||
       guard_.mark().may_have_completed({command.index.value(), command.position})) {
@@ -605,7 +606,7 @@ bool Group::halt_before(const raft::Entry& entry) {
 
 void Group::halt_after_crashes(const raft::Entry& entry) {
   const CrashFile::Record& record = guard_.crashes();
-  const CommandId suspect{id(), entry.index, record.command};
+  const CommandId suspect = guard_.suspect().value();
   const state::BatchCommand command = command_at(entry, record.command);
   std::string why = "the node crashed " + std::to_string(record.crashes) +
                     " times while it applied command " + suspect.text();

@@ -6,6 +6,7 @@
 #include <malloc.h>
 #include <sys/mman.h>
 #include <sys/resource.h>
+#include <sys/stat.h>
 #include <sys/statvfs.h>
 #include <unistd.h>
 
@@ -18,6 +19,7 @@
 #include <vector>
 
 #include "base/assert.h"
+#include "base/prng.h"
 #include "os/clock.h"
 #include "os/file.h"
 
@@ -114,6 +116,10 @@ Result<std::unique_ptr<MappedFile>> MappedFile::open(const std::string& path, si
   // Allocate the disk blocks now. Otherwise a write to the mapping would raise SIGBUS on a full
   // disk.
   int error = ::posix_fallocate(descriptor, 0, static_cast<off_t>(bytes));
+  struct statx about = {};
+  if (error == 0 && ::statx(descriptor, "", AT_EMPTY_PATH, STATX_INO | STATX_BTIME, &about) != 0) {
+    error = errno;
+  }
   void* data = MAP_FAILED;
   if (error == 0) {
     data = ::mmap(nullptr, bytes, PROT_READ | PROT_WRITE, MAP_SHARED, descriptor, 0);
@@ -123,7 +129,10 @@ Result<std::unique_ptr<MappedFile>> MappedFile::open(const std::string& path, si
   if (data == MAP_FAILED) {
     return failure_of("map " + path, error);
   }
-  return std::unique_ptr<MappedFile>(new MappedFile(data, bytes));
+  const auto born = (about.stx_mask & STATX_BTIME) != 0 ? about.stx_btime : statx_timestamp{};
+  const uint64_t identity =
+      mix64(about.stx_ino) + static_cast<uint64_t>(born.tv_sec) * 1'000'000'000 + born.tv_nsec;
+  return std::unique_ptr<MappedFile>(new MappedFile(data, bytes, identity));
 }
 
 MappedFile::~MappedFile() { ::munmap(data_, bytes_); }

@@ -60,12 +60,17 @@ class MappedFile {
   // Blocks until all stores are durable.
   [[nodiscard]] Status sync();
   [[nodiscard]] void* data() const { return data_; }
+  // Returns a hash of the file's inode number and creation time. A copy in a new file has another
+  // identity, but a snapshot of the whole file system does not.
+  [[nodiscard]] uint64_t identity() const { return identity_; }
 
  private:
-  MappedFile(void* data, size_t bytes) : data_(data), bytes_(bytes) {}
+  MappedFile(void* data, size_t bytes, uint64_t identity)
+      : data_(data), bytes_(bytes), identity_(identity) {}
 
   void* const data_;
   const size_t bytes_;
+  const uint64_t identity_;
 };
 
 // The sync latency of a disk, which is the baseline for the latency of every durable operation.

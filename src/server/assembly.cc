@@ -267,6 +267,7 @@ Status Assembly::prepare_crash_guard(node::Options& options) {
   }
   crash_file_ = std::move(*file);
   options.crash_file = static_cast<node::CrashFile*>(crash_file_->data());
+  options.crash_file->bind_to(crash_file_->identity());
   options.sync_crash_file = [file = crash_file_.get()] { return file->sync(); };
   return Status::success();
 }
