@@ -3,6 +3,7 @@
 #pragma once
 
 #include <charconv>
+#include <compare>
 #include <cstdint>
 #include <optional>
 #include <string>
@@ -34,7 +35,7 @@ struct CommandId {
     return std::to_string(group.value()) + "-" + std::to_string(index.value()) + "-" +
            std::to_string(position);
   }
-  bool operator==(const CommandId&) const = default;
+  auto operator<=>(const CommandId&) const = default;
 };
 
 }  // namespace quorate::state

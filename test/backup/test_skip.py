@@ -5,6 +5,8 @@ import re
 import resource
 import shutil
 import signal
+import struct
+import time
 
 import pytest
 import redis
@@ -12,7 +14,7 @@ import redis
 from cluster import Cluster
 from test_archive import catch_up
 from test_backup import run
-from test_long_commands import ONE_PARTITION, client_of, restart, sent, wait_for_line
+from test_long_commands import ONE_PARTITION, client_of, metrics_of, restart, sent, wait_for_line
 
 # A start reads a whole log segment into memory, which must fit below the limit of limit_memory().
 SETTINGS = {**ONE_PARTITION, "storage.segment_bytes": "1MiB"}
@@ -51,6 +53,14 @@ def restart_with_skip_file(nodes, number):
     for node in nodes:
         (node.data / f"skip-{number}").touch()
     restart(nodes)
+
+
+def record_crashes(node, number):
+    """Makes a stopped node believe that it has crashed three times in this command."""
+    group, index, position = map(int, number.split("-"))
+    with open(node.data / "crashes", "r+b") as file:  # see docs/formats/directory.md
+        file.seek(8 + 40 * group)
+        file.write(struct.pack("<QQII", 0, index, position, 3))
 
 
 def increment(node):
@@ -94,10 +104,46 @@ def test_a_command_that_crashes_all_nodes_is_skipped_once_all_agree(three, direc
 
 
 @pytest.mark.unsanitized
-@pytest.mark.parametrize("fate", ["stopped", "killed", "wiped"])
-def test_a_majority_cannot_skip_a_command_that_one_node_has_acknowledged(three, fate):
+def test_a_rebuilt_replica_does_not_apply_a_skipped_command_that_is_still_in_the_log(three):
+    *others, rebuilt = nodes = list(three.nodes.values())
+    for node in nodes:
+        limit_memory(node)
+    with sent(three.leader(), TOO_LARGE):
+        number = supervise_until_halted(three, nodes)
+    for node in nodes:
+        node.wrapper = []
+    restart_with_skip_file(others, number)
+    for node in others:
+        wait_for_line(three, node, "is not skipped")
+        (node.data / "snapshots").rename(node.data / "hidden")  # now every snapshot fails
+    restart_with_skip_file([rebuilt], number)
+    three.wait_healthy()
+    assert rebuilt.stop() == 0
+    shutil.rmtree(rebuilt.data)
+    rebuilt.start()
+    three.wait(lambda: "" if rebuilt.status() else "it does not respond")
+    time.sleep(3)
+    assert increment(others[0]) == 1
+    assert 'quorate_node_retries_total{work="snapshot"}' in metrics_of(others[0])
+    assert rebuilt.status()["groups"][1]["applied"] < int(number.split("-")[1])
+    for node in others:
+        (node.data / "hidden").rename(node.data / "snapshots")
+    three.wait_healthy(120)
+    assert client_of(rebuilt).execute_command("READ EVENTUAL MGET counter k0") == [b"1", None]
+    assert "diverged" not in rebuilt.log_text()
+
+
+@pytest.mark.unsanitized
+@pytest.mark.parametrize("fate", ["stopped", "killed", "wiped", "restored from a copy"])
+def test_a_majority_cannot_skip_a_command_that_one_node_has_acknowledged(three, tmp_path, fate):
     three.wait_settled()
     leader, followers = three.leader(), three.followers()
+    if fate == "restored from a copy":
+        assert leader.stop() == 0
+        shutil.copytree(leader.data, tmp_path / "copy")
+        leader.start()
+        three.wait_settled()
+        assert three.leader() is leader
     for node in followers:
         limit_memory(node)
     with sent(leader, TOO_LARGE):
@@ -110,6 +156,9 @@ def test_a_majority_cannot_skip_a_command_that_one_node_has_acknowledged(three, 
     if fate == "wiped":
         shutil.rmtree(leader.data)
         leader.data.mkdir()
+    elif fate == "restored from a copy":
+        shutil.rmtree(leader.data)
+        shutil.copytree(tmp_path / "copy", leader.data)
     (leader.data / f"skip-{number}").touch()
     restart_with_skip_file(followers, number)
     leader.start()
@@ -144,14 +193,52 @@ def test_a_backup_can_end_before_a_command_that_cannot_be_skipped(directory, kee
         assert b"is not halted" in backup(f"1-{entry}-2").stderr
         restart_with_skip_file([node], f"1-{entry}-2")
         wait_for_line(cluster, node, "is not skipped: node 1 may have completed")
-        for wrong, error in ((f"1-{entry}-3", b"has no command"), ("1-2", b"such as 1-57-0"),
+        assert b"is halted only by the file skip-" in backup(f"1-{entry}-2").stderr
+        assert node.stop() == 0
+        (node.data / f"skip-1-{entry}-2").unlink()
+        record_crashes(node, f"1-{entry}-2")
+        node.start()
+        wait_for_line(cluster, node, "crashed 3 times")
+        for wrong, error in ((f"1-{entry}-3", b"is not halted"), ("1-2", b"such as 1-57-0"),
+                             (f"1-{entry}-1", b"crashed at the later command"),
                              (f"1-{entry + 1}-0", b"is not halted"), ("99-1-0", b"no group 99")):
             refused = backup(wrong)
             assert refused.returncode != 0 and error in refused.stderr, refused
         done = backup(f"1-{entry}-2")
         assert done.returncode == 0 and b"even if they were acknowledged" in done.stderr, done
         assert restored_keys(directory, f"{directory}/rescue.qb") == {b"counter": b"2"}
+        # A node that was restarted during a backup does not know the backup's id.
+        page = node.client(30).get(f"/cluster/backup/log?backup=1&group=1&after={entry - 1}"
+                                   f"&through={entry}&before=1-{entry}-2")
+        assert page.body.count(b"counter") == 2
         keep(cluster)
+
+
+def test_a_backup_cannot_end_before_a_command_that_another_replica_applies(three, directory):
+    nodes = list(three.nodes.values())
+    three.wait_settled()
+    numbers = []
+    for expected in 1, 2:
+        assert increment(nodes[0]) == expected
+        numbers.append(f"1-{three.leader().status()['groups'][1]['last']}-0")
+    assert increment(nodes[0]) == 3
+    three.wait_caught_up()
+    for node in nodes:
+        node.kill()
+    for node, number in zip(nodes, [numbers[0], numbers[0], numbers[1]]):
+        record_crashes(node, number)
+        node.start()
+    for node in nodes:
+        wait_for_line(three, node, " halted group=1 ")
+    words = ["backup", f"{directory}/rescue.qb", "--before"]
+    three.wait(lambda: "it fails" if run(three, *words, numbers[1]).returncode else "")
+    assert restored_keys(directory, f"{directory}/rescue.qb") == {b"counter": b"1"}
+    refused = run(three, "backup", f"{directory}/short.qb", "--before", numbers[0])
+    assert refused.returncode != 0
+    assert f"node 3 has crashed at the later command {numbers[1]}" in refused.stderr.decode()
+    nodes[2].kill()
+    done = run(three, "backup", f"{directory}/short.qb", "--before", numbers[0])
+    assert done.returncode == 0 and b"Node 3 is down, and may have applied more" in done.stderr
 
 
 def test_the_meta_group_and_a_data_group_can_be_rescued_together(three, directory):
@@ -165,7 +252,7 @@ def test_the_meta_group_and_a_data_group_can_be_rescued_together(three, director
         node.kill()
     for node in nodes:
         for number in numbers:
-            (node.data / f"skip-{number}").touch()
+            record_crashes(node, number)
         node.start()
     words = ["backup", f"{directory}/rescue.qb", "--before", ",".join(numbers)]
     three.wait(lambda: "it fails" if run(three, *words).returncode else "")

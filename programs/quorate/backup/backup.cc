@@ -40,6 +40,7 @@ Exit with_local_path(Session& session) {
 struct Written {
   uint64_t at_ms = 0;
   uint64_t bytes = 0;
+  std::vector<std::string> unchecked_nodes;
 };
 
 Result<Cutoffs> read_cutoffs(const Arguments& arguments) {
@@ -65,7 +66,7 @@ Result<Written> write_backup(Session& session, const std::string& path,
     const Result<bool> is_complete = job.step();
     RETURN_IF_ERROR(is_complete);
     if (*is_complete) {
-      return Written{job.at_ms(), job.bytes()};
+      return Written{job.at_ms(), job.bytes(), job.unchecked_nodes()};
     }
   }
 }
@@ -114,6 +115,10 @@ Exit create(Session& asked) {
   for (const auto& [group, command] : *cutoffs) {
     io.error("The backup lacks command " + command.text() + " and all later commands of group " +
              std::to_string(group) + ", even if they were acknowledged.\n");
+  }
+  for (const std::string& node : written->unchecked_nodes) {
+    io.error("Node " + node +
+             " is down, and may have applied more. If you can, start it and repeat the backup.\n");
   }
   return Exit::kDone;
 }
@@ -236,7 +241,7 @@ Exit verify(Session& session) {
 
 constexpr Flag kCreateFlags[] = {
     {"--survivor", "", "copy the data of one node after a majority was lost for good"},
-    {"--before", "COMMAND,...", "save a halted group as it was before this command"}};
+    {"--before", "NUMBER,...", "save a halted group up to the command that crashes it"}};
 constexpr Flag kFollowFlags[] = {
     {"--once", "", "exit when the archive is up to date"},
     {"--base-every", "TIME", "how often to start a new base backup (default: 24h)"},

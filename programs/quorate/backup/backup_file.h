@@ -24,6 +24,8 @@ inline constexpr uint32_t kBackupFormat = 4;
 struct Position {
   uint64_t at_ms = 0;
   std::vector<uint64_t> indexes = {};  // by group, beginning with the meta group
+  // The nodes that could not be asked about the cutoff of a halted group. No file stores this.
+  std::vector<std::string> unchecked = {};
 
   [[nodiscard]] static Position from_json(const boost::json::object& json);
   [[nodiscard]] boost::json::object to_json() const;

@@ -14,10 +14,10 @@ Result<FileHeader> ask_position(Session& session, bool is_survivor, const Cutoff
   }
   std::string halted;
   for (const auto& [group, command] : cutoffs) {
-    halted += (halted.empty() ? "" : ",") + std::to_string(group);
+    halted += (halted.empty() ? "" : ",") + command.text();
   }
   if (!halted.empty()) {
-    target.add("halted", halted);
+    target.add("before", halted);
   }
   const Result<client::Answer> answer = session.call({.target = target.text()});
   RETURN_IF_ERROR(answer);
@@ -28,8 +28,8 @@ Result<FileHeader> ask_position(Session& session, bool is_survivor, const Cutoff
   if (header.position.indexes.empty()) {
     return Status(Code::kInternal, "the response does not contain the cluster's log indexes");
   }
-  for (const auto& [group, command] : cutoffs) {
-    header.position.indexes.at(group) = command.index.value();
+  for (const boost::json::value& node : get_list(body, "unchecked")) {
+    header.position.unchecked.push_back(boost::json::serialize(node));
   }
   return header;
 }
@@ -117,16 +117,15 @@ Target BackupJob::target_of_group(std::string_view step, uint32_t group) const {
   Target target("/cluster/backup/" + std::string(step));
   target.add("backup", std::to_string(id_)).add("group", std::to_string(group));
   target.add("node", std::to_string(nodes_[group]));
+  if (options_.cutoffs.contains(group)) {
+    target.add("before", options_.cutoffs.at(group).text());
+  }
   return options_.is_survivor ? target.add("survivor", "true") : target;
 }
 
 Status BackupJob::open_snapshot() {
   constexpr uint64_t kPauseMillisMax = 50;
-  Target target = target_of_group("open", group_);
-  if (options_.cutoffs.contains(group_)) {
-    target.add("through", std::to_string(options_.cutoffs.at(group_).index.value()));
-    target.add("offset", std::to_string(options_.cutoffs.at(group_).position));
-  }
+  const Target target = target_of_group("open", group_);
   const Result<client::Answer> answer = session_.call({.method = "POST", .target = target.text()});
   RETURN_IF_ERROR(answer);
   const boost::json::object opened = object_of(answer);

@@ -59,6 +59,7 @@ class BackupJob {
   // job must be discarded.
   [[nodiscard]] Result<bool> step();
   [[nodiscard]] uint64_t at_ms() const { return header_.position.at_ms; }
+  [[nodiscard]] const auto& unchecked_nodes() const { return header_.position.unchecked; }
   [[nodiscard]] uint64_t bytes() const { return file_.bytes(); }
 
  private:

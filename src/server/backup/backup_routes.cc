@@ -38,18 +38,19 @@ Result<GroupId> group_in(const Backups& backups, const Request& request) {
   return GroupId(static_cast<uint32_t>(*number));
 }
 
-Result<std::set<GroupId>> halted_groups_in(const Backups& backups, const Request& request) {
-  std::set<GroupId> groups;
-  std::istringstream list(std::string(request.query_value("halted").value_or("")));
+Result<Backups::Cutoffs> cutoffs_in(const Backups& backups, const Request& request) {
+  Backups::Cutoffs cutoffs;
+  std::istringstream list(std::string(request.query_value("before").value_or("")));
   for (std::string item; std::getline(list, item, ',');) {
-    const Result<uint64_t> number = http::parse_number(item, "halted");
-    RETURN_IF_ERROR(number);
-    if (*number > backups.node().groups()) {
-      return http::wrong("there is no group " + item);
+    const std::optional<node::CommandId> command = node::CommandId::parse(item);
+    if (!command.has_value() || !cutoffs.emplace(command->group, *command).second) {
+      return http::wrong("'before' needs one command for each halted group, such as 1-57-0");
     }
-    groups.emplace(static_cast<uint32_t>(*number));
+    if (command->group.value() > backups.node().groups()) {
+      return http::wrong("there is no group " + std::to_string(command->group.value()));
+    }
   }
-  return groups;
+  return cutoffs;
 }
 
 Backups::Done respond_when_done(const Responder& responder) {
@@ -65,7 +66,7 @@ Backups::Done respond_when_done(const Responder& responder) {
 Status get_position(Backups& backups, const Request& request, const Responder& responder) {
   const Result<bool> is_survivor = http::read_flag(request, "survivor");
   RETURN_IF_ERROR(is_survivor);
-  const Result<std::set<GroupId>> halted = halted_groups_in(backups, request);
+  const Result<Backups::Cutoffs> halted = cutoffs_in(backups, request);
   RETURN_IF_ERROR(halted);
   backups.find_position(*is_survivor, *halted,
                         [&backups, responder](Result<Backups::Position> position) {
@@ -78,6 +79,10 @@ Status get_position(Backups& backups, const Request& request, const Responder& r
                             json.field("at_ms", position->at.millis()).key("indexes").begin_array();
                             for (const Index index : position->indexes) {
                               json.number(index.value());
+                            }
+                            json.end_array().key("unchecked").begin_array();
+                            for (const NodeId node : position->unchecked) {
+                              json.number(node.value());
                             }
                             json.end_array();
                           });
@@ -102,7 +107,7 @@ void send_read(ReadKind kind, std::string bytes, const Responder& responder) {
 template <ReadKind kKind>
 Status read_backup(Backups& backups, const Request& request, const Responder& responder) {
   http::Reading read;
-  const Backups::Read wanted{
+  Backups::Read wanted{
       .kind = kKind,
       .group = read(group_in(backups, request)),
       .backup = read(number_in(request, "backup")),
@@ -111,6 +116,9 @@ Status read_backup(Backups& backups, const Request& request, const Responder& re
       .stamp = Stamp::from_micros(static_cast<int64_t>(read(number_in(request, "stamp")))),
       .is_survivor = read(http::read_flag(request, "survivor"))};
   const NodeId node(static_cast<uint32_t>(read(number_in(request, "node", UINT32_MAX))));
+  if (const Backups::Cutoffs all = read(cutoffs_in(backups, request)); all.contains(wanted.group)) {
+    wanted.cutoff = all.at(wanted.group);
+  }
   RETURN_IF_ERROR(read.status());
   if (kKind == ReadKind::kLog ? wanted.through.value() <= wanted.from : wanted.backup == 0) {
     return http::wrong(kKind == ReadKind::kLog ? "'through' must be greater than 'after'"
@@ -203,23 +211,20 @@ constexpr http::Parameter kOfOffset = {"offset", In::kQuery, "integer",
                                        "The offset of the first byte. Default: 0."};
 constexpr http::Parameter kOfRestore = {"restore", In::kQuery, "integer",
                                         "A random number that identifies the restore."};
-constexpr http::Parameter kPositionParameters[] = {
-    kOfSurvivor,
-    {"halted", In::kQuery, "string", "Groups whose index is not needed, separated by commas."}};
-constexpr http::Parameter kOpenParameters[] = {
-    kOfBackup,
-    kOfGroup,
-    kOfNode,
-    kOfSurvivor,
-    {"through", In::kQuery, "integer", "For a halted group, the entry at which it is halted."},
-    {"offset", In::kQuery, "integer", "How many commands of that entry the backup includes."}};
-constexpr http::Parameter kSnapshotParameters[] = {kOfBackup, kOfGroup, kOfNode, kOfSurvivor,
-                                                   kOfOffset};
+constexpr http::Parameter kOfCutoffs = {
+    "before", In::kQuery, "string",
+    "For halted groups, the commands before which the backup ends, such as `1-57-0,4-90-2`."};
+constexpr http::Parameter kPositionParameters[] = {kOfSurvivor, kOfCutoffs};
+constexpr http::Parameter kOpenParameters[] = {kOfBackup, kOfGroup, kOfNode, kOfSurvivor,
+                                               kOfCutoffs};
+constexpr http::Parameter kSnapshotParameters[] = {kOfBackup,   kOfGroup,   kOfNode,
+                                                   kOfSurvivor, kOfCutoffs, kOfOffset};
 constexpr http::Parameter kLogParameters[] = {
     kOfBackup,
     kOfGroup,
     kOfNode,
     kOfSurvivor,
+    kOfCutoffs,
     {"after", In::kQuery, "integer", "The index of the last entry that the client has."},
     {"through", In::kQuery, "integer", "The index of the last entry to return."},
     {"stamp", In::kQuery, "integer", "Expected timestamp of entry `after`, to verify the log."}};
@@ -264,9 +269,11 @@ using http::Method;
 constexpr http::RouteRow<Backups> kBackupRoutes[] = {
     {backup_route(Method::kGet, "/cluster/backup/position",
                   "Get a log index for each group. Together they cover every write that was "
-                  "acknowledged before the returned time.",
+                  "acknowledged before the returned time. `unchecked` lists the nodes that could "
+                  "not be asked about `before`.",
                   kPositionParameters,
-                  R"({"cluster":"7","partitions":1,"at_ms":1700000000000,"indexes":[9,4]})"),
+                  R"({"cluster":"7","partitions":1,"at_ms":1700000000000,"indexes":[9,4],)"
+                  R"("unchecked":[]})"),
      get_position},
     {routine(backup_route(
          Method::kPost, "/cluster/backup/open",

@@ -37,6 +37,7 @@ std::string encode_read(const Backups::Read& read) {
   writer.varint(read.from);
   writer.id(read.through);
   writer.stamp(read.stamp);
+  writer.raw(read.cutoff.has_value() ? read.cutoff->text() : "");
   return bytes;
 }
 
@@ -84,6 +85,45 @@ Result<std::string> without_skipped(const raft::Entry& entry, const node::CrashG
 
 std::string group_name(GroupId group) { return "group " + std::to_string(group.value()); }
 
+// Returns the command at which the replica is halted, if it is. Without a crash, for example if an
+// entry cannot be decoded, that is the first command of the entry.
+std::optional<node::CommandId> halted_at(node::Group& group) {
+  if (!group.state().is_halted()) {
+    return std::nullopt;
+  }
+  const node::CommandId first{group.id(), group.applied().next(), 0};
+  const node::CommandId suspect = group.crash_guard().suspect().value_or(first);
+  return suspect.index == first.index ? suspect : first;
+}
+
+// A backup must not end earlier than necessary, because the commands that it leaves out may have
+// been acknowledged. Fails if the replica on `node` gets further than `cutoff`, or may yet do so.
+Status check_not_beyond(const node::CommandId& cutoff, node::Group& group, NodeId node) {
+  const std::string name = "node " + std::to_string(node.value());
+  const std::optional<node::CommandId> suspect = group.crash_guard().suspect();
+  if (suspect > cutoff && suspect == halted_at(group)) {
+    return Status(Code::kPreconditionFailed,
+                  name + " has crashed at the later command " + suspect->text() +
+                      "; use that number, or the backup would lack more writes than necessary");
+  }
+  if (group.applied() >= cutoff.index || !group.raft().leader().none()) {
+    return Status(Code::kPreconditionFailed,
+                  group_name(cutoff.group) + " is not halted at command " + cutoff.text() + ": " +
+                      name + " has applied it, or the group still has a leader");
+  }
+  if (const auto& skip = group.crash_guard().awaited_skip(); skip.has_value() && skip != suspect) {
+    return Status(Code::kPreconditionFailed,
+                  name + " is halted only by the file skip-" + skip->text() +
+                      "; unless a node has a skipped- file, delete it and restart the node");
+  }
+  if (!group.state().is_halted() && (suspect > cutoff || group.applied() < group.log().commit())) {
+    return Status(Code::kUnavailable, name + " is still replaying the log of " +
+                                          group_name(cutoff.group) +
+                                          "; if it makes no progress, stop it");
+  }
+  return Status::success();
+}
+
 }  // namespace
 
 uint64_t Backups::cluster() const {
@@ -97,7 +137,7 @@ uint64_t Backups::cluster() const {
 // before and after those of the data groups. If it has not changed in between, the backup's
 // metadata, such as the list of keyspaces, is consistent with its data. Otherwise the call fails,
 // and the client retries.
-void Backups::find_position(bool is_survivor, const std::set<GroupId>& halted,
+void Backups::find_position(bool is_survivor, const Cutoffs& halted,
                             UniqueFunction<void(Result<Position>)> done) {
   if (cluster() == 0) {
     return done(Status(Code::kUnavailable, "this node has not loaded the cluster map yet"));
@@ -114,18 +154,25 @@ void Backups::find_position(bool is_survivor, const std::set<GroupId>& halted,
                      });
   }
   for (uint32_t number = 0; number < position.indexes.size(); ++number) {
-    const node::Group* const group = parts_.node.group(GroupId(number));
+    node::Group* const group = parts_.node.group(GroupId(number));
     if (group == nullptr || group->raft().last_index().none()) {
       return done(Status(Code::kNotFound, "this node has no data of " +
                                               group_name(GroupId(number)) +
                                               ", so it cannot back up the cluster alone"));
     }
     position.indexes[number] = group->raft().last_index();
+    if (const auto cutoff = halted.find(group->id()); cutoff != halted.end()) {
+      if (const Status status = check_not_beyond(cutoff->second, *group, parts_.node.id());
+          !status.ok()) {
+        return done(status);
+      }
+      position.indexes[number] = cutoff->second.index;
+    }
   }
   done(position);
 }
 
-void Backups::ask_data_groups(Position position, const std::set<GroupId>& halted,
+void Backups::ask_data_groups(Position position, const Cutoffs& halted,
                               UniqueFunction<void(Result<Position>)> done) {
   struct Gathering {
     Position position;
@@ -133,6 +180,13 @@ void Backups::ask_data_groups(Position position, const std::set<GroupId>& halted
     size_t left = 0;
     Status failure = {};
   };
+  for (const auto& [group, cutoff] : halted) {
+    for (const NodeId node : holders_of(group)) {
+      if (is_down(node)) {
+        position.unchecked.insert(node);
+      }
+    }
+  }
   const auto all = std::make_shared<Gathering>(
       Gathering{std::move(position), std::move(done), parts_.node.groups()});
   const auto finish = [all](Result<Index> meta) {
@@ -153,12 +207,29 @@ void Backups::ask_data_groups(Position position, const std::set<GroupId>& halted
   }
 }
 
+// Asks the replicas in turn whether the backup may end before `cutoff`.
+void Backups::check_cutoff(const node::CommandId& cutoff, std::vector<NodeId> nodes,
+                           UniqueFunction<void(Result<Index>)> done) {
+  if (nodes.empty()) {
+    return done(cutoff.index);
+  }
+  const NodeId node = nodes.back();
+  nodes.pop_back();
+  read({.kind = Read::Kind::kCheck, .group = cutoff.group, .cutoff = cutoff}, node,
+       [this, cutoff, nodes, done = std::move(done)](Result<std::string> checked) mutable {
+         if (!checked.ok()) {
+           return done(checked.status());
+         }
+         check_cutoff(cutoff, std::move(nodes), std::move(done));
+       });
+}
+
 // Finds a log index that covers all acknowledged writes of the group. The function sends an empty
 // linearizable query, and takes the index from the response.
-void Backups::ask_index(GroupId group, const std::set<GroupId>& halted,
+void Backups::ask_index(GroupId group, const Cutoffs& halted,
                         UniqueFunction<void(Result<Index>)> done) {
   if (halted.contains(group)) {
-    return done(Index());
+    return check_cutoff(halted.at(group), sources_of(group), std::move(done));
   }
   const std::string nothing = state::encode_ready_query({});
   parts_.node.query({.group = group,
@@ -187,10 +258,19 @@ void Backups::read(const Read& read, NodeId node, Answered done) {
 // node comes first, which avoids traffic between nodes. An operator can thus choose the node that
 // serves a backup by connecting to that node.
 std::vector<NodeId> Backups::sources_of(GroupId group) const {
+  std::vector<NodeId> nodes = holders_of(group);
+  std::erase_if(nodes, [this](NodeId node) { return is_down(node); });
+  return nodes;
+}
+
+bool Backups::is_down(NodeId node) const {
+  return node != parts_.node.id() && !parts_.node.peers().is_alive(node);
+}
+
+std::vector<NodeId> Backups::holders_of(GroupId group) const {
   std::vector<NodeId> nodes;
   const auto add = [&](NodeId node) {
-    if (!meta::contains(nodes, node) &&
-        (node == parts_.node.id() || parts_.node.peers().is_alive(node))) {
+    if (!meta::contains(nodes, node)) {
       nodes.push_back(node);
     }
   };
@@ -247,14 +327,17 @@ void Backups::read_from(const Read& read, std::vector<NodeId> nodes, Status fail
 
 std::string Backups::answer(std::string_view question) {
   Reader reader(question.substr(1));
-  const Read read{static_cast<Read::Kind>(reader.u8()),
-                  reader.id<GroupId>(),
-                  reader.u64(),
-                  reader.varint(),
-                  reader.id<Index>(),
-                  reader.stamp()};
+  Read read{static_cast<Read::Kind>(reader.u8()),
+            reader.id<GroupId>(),
+            reader.u64(),
+            reader.varint(),
+            reader.id<Index>(),
+            reader.stamp()};
+  const std::string_view cutoff = reader.rest();
+  read.cutoff = node::CommandId::parse(cutoff);
+  const bool needs_cutoff = !cutoff.empty() || read.kind == Read::Kind::kCheck;
   Result<std::string> result = Status(Code::kCorrupted, "cannot decode a request for a backup");
-  if (reader.done() && read.kind <= Read::Kind::kClose) {
+  if (reader.ok() && read.kind <= Read::Kind::kCheck && read.cutoff.has_value() == needs_cutoff) {
     result = read_here(read);
   }
   std::string answer;
@@ -274,6 +357,11 @@ Result<std::string> Backups::read_here(const Read& read) {
     backup->second.ends = now_ + kBackupSilenceMax;
   }
   node::Group* const group = parts_.node.group(read.group);
+  if (read.kind == Read::Kind::kCheck) {
+    RETURN_IF_ERROR(group == nullptr ? Status::success()
+                                     : check_not_beyond(*read.cutoff, *group, parts_.node.id()));
+    return std::string();
+  }
   if (read.kind != Read::Kind::kSnapshot) {
     if (group == nullptr) {
       return Status(Code::kNotFound, "this node has no replica of " + group_name(read.group));
@@ -292,12 +380,11 @@ Result<std::string> Backups::read_here(const Read& read) {
 }
 
 Result<std::string> Backups::open(const Read& read, node::Group& group) {
-  const bool is_halted = !read.through.none();
-  if (is_halted && (!group.state().is_halted() || group.applied().next() != read.through ||
-                    !group.raft().leader().none())) {
-    return Status(Code::kPreconditionFailed, group_name(read.group) + " is not halted at entry " +
-                                                 std::to_string(read.through.value()) +
-                                                 ", or still has a leader");
+  const bool is_halted = read.cutoff.has_value();
+  if (is_halted && halted_at(group) != read.cutoff) {
+    return Status(Code::kPreconditionFailed, group_name(read.group) + " is not halted at command " +
+                                                 read.cutoff->text() +
+                                                 "; 'quorate cluster status' shows the number");
   }
   if (!read.is_survivor && !is_halted &&
       (!group.state().is_whole() || group.raft().suspect() || group.raft().leader().none())) {
@@ -316,10 +403,6 @@ Result<std::string> Backups::open(const Read& read, node::Group& group) {
   Snapshot& snapshot =
       backup.snapshots.try_emplace(read.group, Snapshot{wanted, now_ + kSnapshotStartTimeout})
           .first->second;
-  if (is_halted) {
-    const auto position = static_cast<uint32_t>(std::min<uint64_t>(read.from, UINT32_MAX));
-    snapshot.cutoff = {read.group, read.through, position};
-  }
   if (!snapshot.is_open && !awaits_new_snapshot(snapshot, group)) {
     if (!snapshot_index(read.group).none()) {
       auto file = parts_.node.storage().snapshots().newest(read.group);
@@ -368,13 +451,6 @@ Index Backups::snapshot_index(GroupId group) const {
   return {};
 }
 
-std::optional<node::CommandId> Backups::cutoff_of(const Read& read) const {
-  const auto backup = backups_.find(read.backup);
-  return backup != backups_.end() && backup->second.snapshots.contains(read.group)
-             ? backup->second.snapshots.at(read.group).cutoff
-             : std::nullopt;
-}
-
 // Returns the last entry that may be read. A replica that waits for the vote on a skip does not
 // know yet whether the command belongs in a backup.
 Index Backups::readable_end(const Read& read, node::Group& group) const {
@@ -382,7 +458,7 @@ Index Backups::readable_end(const Read& read, node::Group& group) const {
     return group.raft().last_index();
   }
   Index end = group.log().commit();
-  if (cutoff_of(read).has_value()) {
+  if (read.cutoff.has_value()) {
     return end;
   }
   for (const auto& [command, is_confirmed] : parts_.node.replicas().skips()) {
@@ -415,15 +491,14 @@ Result<std::string> Backups::read_log(const Read& read, node::Group& group) {
   const Result<raft::Entries> entries =
       group.log().read_range(after.next(), std::min(end, read.through), now_);
   RETURN_IF_ERROR(entries);
-  const std::optional<node::CommandId> cutoff = cutoff_of(read);
-  const bool must_filter = cutoff.has_value() || !parts_.node.replicas().skips().empty();
+  const bool must_filter = read.cutoff.has_value() || !parts_.node.replicas().skips().empty();
   std::string page;
   Writer writer(page);
   for (const raft::Entry& entry : *entries) {
     writer.u8(static_cast<uint8_t>(entry.kind));
     writer.stamp(entry.at);
     if (entry.kind == raft::EntryKind::kCommand && must_filter) {
-      const Result<std::string> payload = without_skipped(entry, group.crash_guard(), cutoff);
+      const Result<std::string> payload = without_skipped(entry, group.crash_guard(), read.cutoff);
       RETURN_IF_ERROR(payload);
       writer.bytes(*payload);
     } else {

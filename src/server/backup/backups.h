@@ -19,6 +19,7 @@
 #include <cstdint>
 #include <map>
 #include <memory>
+#include <optional>
 #include <set>
 #include <string>
 #include <string_view>
@@ -49,6 +50,7 @@ class Backups {
   struct Position {
     Stamp at = {};
     std::vector<Index> indexes = {};  // by group, beginning with the meta group
+    std::set<NodeId> unchecked = {};  // nodes that have a replica of a halted group, but are down
   };
   struct Archive {
     Position position = {};
@@ -60,19 +62,22 @@ class Backups {
       kSnapshot,  // returns bytes of the open snapshot from `from` on
       kLog,       // returns a page with entries after `from`, up to `through`
       kClose,     // closes all snapshots of the backup on the node
+      kCheck,     // fails if the replica can apply the log beyond `cutoff`
     };
     Kind kind = Kind::kOpen;
     GroupId group = {};
     uint64_t backup = 0;  // identifies the backup; zero for an archiver
     uint64_t from = 0;
-    // For kOpen, this is zero unless the group is halted at this entry. The backup then includes
-    // only the first `from` commands of the entry.
     Index through = {};
     Stamp stamp = {};  // unless zero, the entry at `from` must have this timestamp
     // True for `quorate backup --survivor`, which copies one node after the majority was lost. The
     // node then takes no new snapshot, and includes entries that may not be committed.
     bool is_survivor = false;
+    // For a halted group, the command before which the backup ends. Each request repeats it, so
+    // that it survives a restart of the node.
+    std::optional<node::CommandId> cutoff = {};
   };
+  using Cutoffs = std::map<GroupId, node::CommandId>;
   using Done = UniqueFunction<void(const Status&)>;
   using Answered = UniqueFunction<void(Result<std::string>)>;
 
@@ -83,9 +88,9 @@ class Backups {
   Backups& operator=(const Backups&) = delete;
 
   // Finds the current log index of every group. If `is_survivor` is set (the majority is lost), no
-  // other node is asked, and the result has the last index of each local log. The groups in
-  // `halted` are not asked either; their indexes are unspecified.
-  void find_position(bool is_survivor, const std::set<GroupId>& halted,
+  // other node is asked, and the result has the last index of each local log. A halted group
+  // gets the index of its cutoff, unless a live replica can apply the log beyond that command.
+  void find_position(bool is_survivor, const Cutoffs& halted,
                      UniqueFunction<void(Result<Position>)> done);
   // Reads from a snapshot or a log on `node` (see Read::Kind). If `node` is zero, any suitable node
   // is chosen.
@@ -116,7 +121,6 @@ class Backups {
   struct Snapshot {
     Index wanted;        // a new snapshot is taken if the newest is below this index
     Instant give_up_at;  // when to stop waiting for the new snapshot to start
-    std::optional<node::CommandId> cutoff = {};  // the backup of a halted group ends before it
     bool is_open = false;
     std::unique_ptr<wal::SnapshotReader> file = {};  // null if the log begins at index 1
     // True while the log entries that follow the snapshot must be retained. A backup reads those
@@ -128,17 +132,19 @@ class Backups {
     std::map<GroupId, Snapshot> snapshots;
   };
 
-  void ask_index(GroupId group, const std::set<GroupId>& halted,
-                 UniqueFunction<void(Result<Index>)> done);
-  void ask_data_groups(Position position, const std::set<GroupId>& halted,
+  void ask_index(GroupId group, const Cutoffs& halted, UniqueFunction<void(Result<Index>)> done);
+  void ask_data_groups(Position position, const Cutoffs& halted,
                        UniqueFunction<void(Result<Position>)> done);
+  void check_cutoff(const node::CommandId& cutoff, std::vector<NodeId> nodes,
+                    UniqueFunction<void(Result<Index>)> done);
+  [[nodiscard]] std::vector<NodeId> holders_of(GroupId group) const;
+  [[nodiscard]] bool is_down(NodeId node) const;
   [[nodiscard]] std::vector<NodeId> sources_of(GroupId group) const;
   void read_from(const Read& read, std::vector<NodeId> nodes, Status failure, Answered done);
   [[nodiscard]] Result<std::string> read_here(const Read& read);
   [[nodiscard]] Result<std::string> open(const Read& read, node::Group& group);
   [[nodiscard]] bool awaits_new_snapshot(Snapshot& snapshot, node::Group& group);
   [[nodiscard]] Result<std::string> read_log(const Read& read, node::Group& group);
-  [[nodiscard]] std::optional<node::CommandId> cutoff_of(const Read& read) const;
   [[nodiscard]] Index readable_end(const Read& read, node::Group& group) const;
   [[nodiscard]] Index snapshot_index(GroupId group) const;
   void load_archives();
