@@ -3,6 +3,8 @@
 
 #include "base/limits.h"
 
+#include "base/hash.h"
+
 namespace quorate {
 namespace {
 
@@ -95,6 +97,10 @@ bool Caller::administers() const {
     }
   }
   return false;
+}
+
+uint32_t user_hash_of(std::string_view name) {
+  return name.empty() ? 0 : static_cast<uint32_t>(hash64(name)) | 1;
 }
 
 }  // namespace quorate

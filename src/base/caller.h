@@ -84,4 +84,11 @@ class Caller {
 
 using CallerRef = std::shared_ptr<const Caller>;
 
+// Returns the number by which nodes tell users apart when they share time among them. It is zero if
+// there is no user.
+[[nodiscard]] uint32_t user_hash_of(std::string_view name);
+[[nodiscard]] inline uint32_t user_hash_of(const Caller* caller) {
+  return caller == nullptr ? 0 : user_hash_of(caller->name());
+}
+
 }  // namespace quorate

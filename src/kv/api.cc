@@ -72,7 +72,8 @@ void gather(Proposer& proposer, Checked<Verb> query, const ReadOptions& options,
                 .service = ServiceId::kKv,
                 .mode = options.mode,
                 .body = body,
-                .timeout = options.timeout},
+                .timeout = options.timeout,
+                .user = user_hash_of(options.caller)},
                all, part.at);
 }
 

@@ -381,7 +381,8 @@ class Api {
                      .service = ServiceId::kKv,
                      .mode = options.mode,
                      .body = body,
-                     .timeout = options.timeout},
+                     .timeout = options.timeout,
+                     .user = user_hash_of(options.caller)},
                     [done = std::forward<F>(done)](const Status& status, std::string_view answer,
                                                    const Origin& origin) mutable {
                       done(result_of<T>(status, answer), origin);

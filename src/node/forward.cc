@@ -106,6 +106,7 @@ std::unique_ptr<Forwarded> to_forward(ForwardKind kind, const state::Query& quer
   request->group = query.group;
   request->service = query.service;
   request->mode = query.mode;
+  request->user = query.user;
   request->body = std::string(query.body);
   request->deadline = deadline;
   request->done = std::move(done);
@@ -121,7 +122,7 @@ std::string encode_request(const Forwarded& request, Duration left) {
   writer.id(request.group);
   writer.u8(static_cast<uint8_t>(request.service));
   writer.id(request.session);
-  writer.varint(request.sequence);
+  writer.varint(request.kind == ForwardKind::kCommand ? request.sequence : request.user);
   writer.raw(request.key.view());
   writer.u8(request.level);
   writer.u8(static_cast<uint8_t>(request.mode.consistency) |
@@ -142,7 +143,11 @@ Result<Forwarded> decode_request(std::string_view bytes, Instant now) {
   const uint8_t service = reader.u8();
   request.service = static_cast<state::ServiceId>(service);
   request.session = reader.id<SessionId>();
-  request.sequence = reader.varint();
+  if (request.kind == ForwardKind::kCommand) {
+    request.sequence = reader.varint();
+  } else {
+    request.user = static_cast<uint32_t>(reader.varint());
+  }
   const std::string_view key = reader.raw(state::CommandKey::kBytes);
   request.level = reader.u8();
   const uint8_t mode = reader.u8();

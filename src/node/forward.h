@@ -74,6 +74,7 @@ struct Forwarded {
   state::CommandKey key;
   uint8_t level = 0;  // the format level that a replica needs to apply the command
   state::ReadMode mode;
+  uint32_t user = 0;  // see Query::user
   std::string body;
   // A message to another node carries the deadline as the remaining time, because nodes do not
   // share a monotonic clock.

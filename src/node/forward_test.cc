@@ -20,6 +20,7 @@ Forwarded sample() {
   request.service = state::ServiceId::kLock;
   request.session = SessionId(9);
   request.sequence = 11;
+  request.user = 0xdeadbeef;
   request.key = state::CommandKey::of("key");
   request.mode = {state::Consistency::kBounded, Duration::millis(5)};
   request.body = "body";
@@ -34,12 +35,21 @@ TEST(forward_codec, a_request_survives_the_trip) {
   EXPECT_EQ(back->group, GroupId(7));
   EXPECT_EQ(back->service, state::ServiceId::kLock);
   EXPECT_EQ(back->session, SessionId(9));
-  EXPECT_EQ(back->sequence, 11u);
+  EXPECT_EQ(back->user, 0xdeadbeef);
   EXPECT_EQ(back->key, state::CommandKey::of("key"));
   EXPECT_EQ(back->mode.consistency, state::Consistency::kBounded);
   EXPECT_EQ(back->mode.bound, Duration::millis(5));
   EXPECT_EQ(back->body, "body");
   EXPECT_EQ(back->deadline, Instant() + Duration::millis(70));
+}
+
+TEST(forward_codec, a_command_has_its_sequence_where_a_query_has_its_user) {
+  Forwarded request = sample();
+  request.kind = ForwardKind::kCommand;
+  const Result<Forwarded> back = decode_request(encode_request(request, {}), Instant());
+  ASSERT_TRUE(back.ok());
+  EXPECT_EQ(back->sequence, 11u);
+  EXPECT_EQ(back->user, 0u);
 }
 
 TEST(forward_codec, a_time_of_more_than_a_day_is_sent_as_a_day) {

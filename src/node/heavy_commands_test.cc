@@ -17,6 +17,7 @@ class Heavy : public ::testing::Test {
                    .touched = {.lines = {coherence::LineId(key)}},
                    .work = work,
                    .size = size,
+                   .user = user_,
                    .latest = now_ + Duration::seconds(10),
                    .go = [this, name](const Status& status, uint64_t number) {
                      log_ += status.ok() ? name + " " : "no " + name + " ";
@@ -34,6 +35,7 @@ class Heavy : public ::testing::Test {
   Instant now_ = Instant() + Duration::seconds(1);
   std::string log_;
   uint64_t last_ = 0;
+  uint32_t user_ = 0;
 };
 
 TEST_F(Heavy, large_commands_go_one_after_the_other_with_pauses) {
@@ -56,6 +58,27 @@ TEST_F(Heavy, a_command_that_asks_for_too_much_is_refused_and_holds_up_nobody_fo
   EXPECT_EQ(after({}), "a ");
   commands_.ended(last_, now_);
   EXPECT_EQ(after(Duration::millis(500)), "b ");
+}
+
+TEST_F(Heavy, users_take_turns_and_a_late_one_has_saved_up_none) {
+  std::string order;
+  const auto add_all = [&](uint32_t user, std::string_view names) {
+    user_ = user;
+    for (const char name : names) {
+      add({name}, 8 * kMebibyte, 1);
+    }
+  };
+  const auto release = [&](int count) {
+    for (; count > 0; --count) {
+      order += after(Duration::millis(100));
+      commands_.ended(last_, now_);
+    }
+  };
+  add_all(1, "abcdefg");
+  release(3);
+  add_all(2, "XYZ");
+  release(7);
+  EXPECT_EQ(order, "a b c d X e Y f Z g ");
 }
 
 TEST_F(Heavy, several_of_moderate_size_are_under_way_at_once) {

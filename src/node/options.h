@@ -135,8 +135,8 @@ struct Options {
   Sender (*sender_of)(const state::BatchCommand& command) = [](const state::BatchCommand&) {
     return Sender();
   };
-  // Returns a hash that identifies the source of a query. If reads queue up, each such flow gets an
-  // equal share of the time. If the user is known, the hash must equal Sender::user.
+  // Returns a hash that identifies the kind of a query whose user is unknown. If reads queue up,
+  // each such flow gets the same share of the time as a user.
   uint32_t (*flow_of_query)(state::ServiceId service, std::string_view query) =
       [](state::ServiceId, std::string_view) { return uint32_t{0}; };
   // The service, if any, whose reads stay available without a quorum. A replica that has had no

@@ -165,6 +165,7 @@ void Pacer::wait(Queue queue, std::unique_ptr<Forwarded> request, uint64_t work)
                                  .touched = queue == kReads ? TouchedKeys() : touched_by(view),
                                  .work = work,
                                  .size = view.body.size(),
+                                 .user = request->user,
                                  .latest = request->deadline - needed};
   waiting.go = [this, queue, held = std::move(request)](const Status& status,
                                                         uint64_t number) mutable {
@@ -237,7 +238,13 @@ void HeavyCommands::add(Command command) {
     return;
   }
   waiting_bytes_ += command.size;
-  waiting_.push_back(std::move(command));
+  const auto own =
+      std::ranges::find(waiting_.rbegin(), waiting_.rend(), command.user, &Command::user);
+  // Commands that have timed out leave empty rounds, so the first round need not follow round_.
+  const uint64_t first = waiting_.empty() ? 0 : waiting_.front().round;
+  const uint64_t round = own == waiting_.rend() ? std::max(round_ + 1, first) : own->round + 1;
+  waiting_.insert(std::ranges::upper_bound(waiting_, round, {}, &Waiting::round),
+                  {std::move(command), round});
 }
 
 bool HeavyCommands::may_go(uint64_t work, Instant now) const {
@@ -283,6 +290,7 @@ void HeavyCommands::advance(Instant now) {
   end_late(now);
   forget_silent(now);
   while (!waiting_.empty() && may_go(waiting_.front().work, now)) {
+    round_ = waiting_.front().round;
     Command command = std::move(waiting_.front());
     waiting_.pop_front();
     waiting_bytes_ -= command.size;

@@ -81,6 +81,7 @@ class HeavyCommands {
     TouchedKeys touched = {};  // the keys that it may change
     uint64_t work = 0;         // the bytes that each replica writes and copies
     uint64_t size = 0;         // the memory that it needs while it waits
+    uint32_t user = 0;         // see Query::user; zero for all writes, which must stay in order
     Instant latest = {};       // it is rejected if it cannot be sent before this time
     // Called exactly once: with success when the command may be sent, or with an error if it is
     // rejected. After a success, pass `number` to ended() when the command has finished.
@@ -90,7 +91,8 @@ class HeavyCommands {
   [[nodiscard]] bool is_idle() const { return waiting_.empty(); }
   // True if a waiting command may change one of these keys.
   [[nodiscard]] bool holds(GroupId group, const TouchedKeys& touched) const;
-  // Queues the command until advance() releases it, or rejects it if the queue is full.
+  // Queues the command until advance() releases it, or rejects it if the queue is full. Users take
+  // turns, and the commands of one user keep their order.
   void add(Command command);
   // Releases the commands that may be sent now, and fails those that have waited too long.
   void advance(Instant now);
@@ -100,6 +102,9 @@ class HeavyCommands {
   void ended(uint64_t number, Instant now, Pause length = Pause::kWhole);
 
  private:
+  struct Waiting : Command {
+    uint64_t round;  // a user has at most one command in each round
+  };
   struct Sent {
     uint64_t number;
     uint64_t work;
@@ -111,7 +116,8 @@ class HeavyCommands {
   [[nodiscard]] bool may_go(uint64_t work, Instant now) const;
   [[nodiscard]] uint64_t send(uint64_t work, Instant now);
 
-  std::deque<Command> waiting_;
+  std::deque<Waiting> waiting_;  // sorted by round
+  uint64_t round_ = 0;           // the round of the command that was released last
   uint64_t waiting_bytes_ = 0;
   std::vector<Sent> under_way_;
   uint64_t last_number_ = 0;

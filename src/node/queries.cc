@@ -163,7 +163,8 @@ void Queries::sort_backlog(std::vector<WaitingRead>& reads) {
   std::map<uint32_t, std::vector<WaitingRead>> flows;
   for (WaitingRead& read : reads) {
     if (!read.flow.has_value()) {
-      read.flow = context_.options.flow_of_query(read.service, read.body);
+      read.flow =
+          read.user != 0 ? read.user : context_.options.flow_of_query(read.service, read.body);
     }
     flows[*read.flow].push_back(std::move(read));
   }

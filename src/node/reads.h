@@ -26,7 +26,8 @@ struct WaitingRead {
   Instant begun;
   Instant deadline;
   NodeId keeper = {};  // the node that wants to cache the response; zero if there is none
-  std::optional<uint32_t> flow = {};  // see Options::flow_of_query; only set in a backlog
+  uint32_t user = 0;   // see Query::user
+  std::optional<uint32_t> flow = {};  // `user` or Options::flow_of_query; only set in a backlog
 };
 
 // A bound on a replica's staleness. `index` is a read index that was requested at the time `asked`.

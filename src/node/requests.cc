@@ -163,7 +163,8 @@ void Requests::take_back(GroupId id, const state::BatchCommand& command, state::
 
 void Requests::hand_on(GroupId id, WaitingRead waiting) {
   const Duration left = waiting.deadline - context_.clock.now();
-  read(ForwardKind::kQuery, {id, waiting.service, {}, waiting.body, left}, std::move(waiting.done));
+  read(ForwardKind::kQuery, {id, waiting.service, {}, waiting.body, left, waiting.user},
+       std::move(waiting.done));
 }
 
 state::LocalRead Requests::read_here(GroupId id, state::ServiceId service, state::ReadMode mode) {
@@ -237,6 +238,7 @@ bool Requests::serve_here(Forwarded& request) {
   read.body = std::move(request.body);
   read.done = std::move(request.done);
   read.deadline = request.deadline;
+  read.user = request.user;
   if (request.kind == ForwardKind::kFetch) {
     read.keeper = request.asked_by.none() ? context_.options.id : request.asked_by;
   }

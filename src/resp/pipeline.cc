@@ -224,9 +224,8 @@ void Pipeline::send() {
   if (writes) {
     backend_.kv.run(group_, run, options, std::move(done));
   } else {
-    // The group needs the name to share its time among the users if reads queue up.
-    run.access.user = options.caller ? options.caller->name() : std::string_view();
-    backend_.kv.run_query(group_, run, {.mode = sent_.mode}, std::move(done));
+    backend_.kv.run_query(group_, run, {.mode = sent_.mode, .caller = options.caller},
+                          std::move(done));
   }
 }
 

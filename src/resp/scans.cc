@@ -71,7 +71,8 @@ class KeyScan : public std::enable_shared_from_this<KeyScan> {
         {.group = plan_.groups[group_],
          .service = state::ServiceId::kKv,
          .mode = state::kUnspecifiedRead,
-         .body = body},
+         .body = body,
+         .user = user_hash_of(place_.client().caller())},
         [self = shared_from_this()](const Status& status, std::string_view answer,
                                     const state::Origin& origin) {
           const Result<kv::Page> page = kv::result_of<kv::Page>(status, answer);

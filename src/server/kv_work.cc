@@ -241,10 +241,6 @@ std::optional<RedisCommands> redis_commands_in(const state::BatchCommand& comman
                        .user = run->user};
 }
 
-uint32_t user_hash_of(const Caller* caller) {
-  return static_cast<uint32_t>(hash64(caller == nullptr ? std::string_view() : caller->name()));
-}
-
 bool may_write_any_key(const Caller* caller) {
   return caller == nullptr || std::ranges::any_of(caller->grants(), [](const Caller::Grant& grant) {
            return (grant.rights & rights::kWrite) != 0 &&
@@ -261,7 +257,7 @@ node::Sender sender_of(const state::BatchCommand& command) {
   if (!run.has_value()) {
     return {};
   }
-  const uint64_t user = hash64(run->user);
+  const uint32_t user = user_hash_of(run->user);
   std::string_view script;
   std::vector<std::string_view> words;
   for (Reader reader(run->commands); script.empty() && redis::read_command(reader, words);) {
@@ -270,20 +266,16 @@ node::Sender sender_of(const state::BatchCommand& command) {
       script = words[1];
     }
   }
-  return {static_cast<uint32_t>(user), static_cast<uint32_t>(hash64(script, user))};
+  return {user, static_cast<uint32_t>(hash64(script, user))};
 }
 
-// Redis commands belong to the flow of their user. If the user is unknown, each command name is a
-// flow, and so is each other kind of query.
+// Each Redis command name is a flow, and so is each other kind of query.
 uint32_t flow_of_query(state::ServiceId service, std::string_view query) {
   query = state::without_routing(query);
   std::string_view name = query.substr(0, 1);
   if (service == state::ServiceId::kKv && !query.empty() && is<kv::Run, kv::Query>(query)) {
     const Result<kv::Query> decoded = kv::decode_query(query);
     if (const kv::Run* const run = decoded.ok() ? std::get_if<kv::Run>(&*decoded) : nullptr) {
-      if (!run->access.user.empty()) {
-        return static_cast<uint32_t>(hash64(run->access.user));
-      }
       Reader reader(run->commands);
       (void)reader.varint();  // the number of words
       const redis::Command* const command = redis::find_command(reader.bytes());

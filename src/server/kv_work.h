@@ -31,8 +31,7 @@ struct RedisCommands {
 // Returns the Redis commands inside a command from the Raft log, or nullopt if it contains none.
 [[nodiscard]] std::optional<RedisCommands> redis_commands_in(const state::BatchCommand& command);
 
-// Returns the node::Sender::user of the caller's scripts. `caller` may be null.
-[[nodiscard]] uint32_t user_hash_of(const Caller* caller);
+// `caller` may be null.
 [[nodiscard]] bool may_write_any_key(const Caller* caller);
 
 // The implementations of the members of node::Options that have the same names.

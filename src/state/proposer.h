@@ -73,6 +73,8 @@ struct Query {
   ReadMode mode;
   std::string_view body;  // copied if the query is queued or forwarded
   Duration timeout = Duration::seconds(10);
+  // If reads queue up, each user gets an equal share. See user_hash_of().
+  uint32_t user = 0;
 };
 
 // Direct read access to a local state machine. It is valid only on this thread, and only until the

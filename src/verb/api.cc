@@ -53,7 +53,8 @@ Query ApiBase::encode_query(GroupId group, Encodable query, const CallOptions& o
           .service = service_,
           .mode = options.mode,
           .body = body,
-          .timeout = options.timeout};
+          .timeout = options.timeout,
+          .user = options.user()};
 }
 
 void ApiBase::send_query(GroupId group, Encodable query, const CallOptions& options, Done&& done) {

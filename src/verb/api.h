@@ -422,6 +422,7 @@ std::shared_ptr<typename Api<M>::template Kept<V>> Api<M>::keep(const V& verb,
   // been checked.
   kept->options.key = Waiting<V> && options.until != Instant() ? CommandKey() : options.key;
   kept->options.caller = nullptr;
+  kept->options.kept_user = options.user();
   return kept;
 }
 

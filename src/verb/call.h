@@ -41,6 +41,12 @@ struct CallOptions {
   ReadMode mode = {};
   // For blocking operations: the time at which to stop waiting. Zero makes the call non-blocking.
   Instant until = {};
+  uint32_t kept_user = 0;  // takes the place of `caller` in a copy that outlives call()
+
+  // Returns the value for Query::user.
+  [[nodiscard]] uint32_t user() const {
+    return caller == nullptr ? kept_user : user_hash_of(caller);
+  }
 };
 
 // The callback of a call. Its type depends only on the type of the answer and not on the caller's

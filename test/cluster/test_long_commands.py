@@ -274,6 +274,43 @@ def test_a_read_overtakes_a_backlog_of_slow_reads(directory, tmp_path, keep, has
         keep(cluster)
 
 
+@pytest.mark.parametrize("kind", ["slow", "large"])
+def test_an_http_read_overtakes_the_same_reads_of_another_user(directory, tmp_path, keep, kind):
+    """Slow reads queue up at the leader, and large ones at the node that has received them."""
+    def request_of(token):
+        return (f"{line} HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer {token}\r\n"
+                f"Content-Length: {len(body)}\r\n\r\n").encode() + body
+
+    count, line, body = 100, "GET /v1/kv/large", b""
+    if kind == "slow":
+        count, line = 800, "POST /v1/kv:commands"
+        body = b"".join(redis.Connection().pack_command("HSCAN hash 0 COUNT 6000 MATCH *x"))
+    with contextlib.ExitStack() as stack:
+        cluster = stack.enter_context(Cluster(directory, settings={**STEADY, **secured(tmp_path)}))
+        nodes = cluster.nodes.values()
+        for node in nodes:
+            node.start()
+        cluster.wait(lambda: "" if all(node.ready() for node in nodes) else "a node is not ready")
+        client = redis.Redis(port=node.resp, password=ROOT, socket_timeout=120)
+        client.hset("hash", mapping={f"field-{number}": "" for number in range(6_000)})
+        client.set("large", b"v" * 2_000_000)
+        flooder, other = (token_of(node, name, "--grant", "reader") for name in ("one", "two"))
+        stack.enter_context(sent(node, f'AUTH {ROOT}\r\nEVAL "while true do end" 0\r\n'.encode()))
+        cluster.wait(lambda: "" if any(" long_command " in n.log_text() for n in nodes) else "none")
+        follower = next(node for node in nodes if " long_command " not in node.log_text())
+        answered = select.poll()
+        for token in [flooder] * count + [other]:
+            time.sleep(0.2 if token == other else 0)
+            connection = stack.enter_context(socket.create_connection(("127.0.0.1", follower.http)))
+            answered.register(connection, select.POLLIN)
+            connection.sendall(request_of(token))
+        with contextlib.suppress(redis.ResponseError):  # it may have timed out
+            client.script_kill()
+        assert connection.recv(12) == b"HTTP/1.1 200"
+        assert len(answered.poll(0)) < count * 3 / 4
+        keep(cluster)
+
+
 def test_a_node_is_not_ready_after_a_write_has_timed_out(directory, keep):
     with Cluster(directory, count=1, settings=ONE_PARTITION) as cluster:
         node = cluster.start().nodes[1]

@@ -863,14 +863,14 @@ struct Browsing {
   kv::ReadOptions options;
   kv::Item item;
   kv::Paging paging;
-  std::string user;
+  CallerRef caller;  // keeps options.caller alive
 
   void ask() const {
     const kv::Strings words = paging.command();
     std::string command;
     redis::append_command(std::vector<std::string_view>(words.begin(), words.end()), command);
     kv::Run run = run_in(keyspace, command);
-    run.user = user;
+    run.user = caller == nullptr ? std::string_view() : caller->name();
     read_by_commands(
         api, api.group_of(keyspace, paging.key), run, options,
         [self = *this](const Result<kv::Ran>& ran, const state::Origin& origin) mutable {
@@ -1132,8 +1132,7 @@ Status KvRows::browse(const Asked& asked, const kv::Item& item, const Responder&
                       ? "'limit' must be at least 1"
                       : "'cursor' must be the value of 'next' from an earlier page of this key");
   }
-  const std::string user(request.caller == nullptr ? std::string_view() : request.caller->name());
-  Browsing{api_, clock_, responder, asked.keyspace, options, item, paging, user}.ask();
+  Browsing{api_, clock_, responder, asked.keyspace, options, item, paging, request.caller}.ask();
   return Status::success();
 }
 

@@ -229,7 +229,7 @@ void Spread<Api>::ask(const V& verb, const CallOptions& options, DoneOf<V> done)
   const auto kept = api_.keep(verb, options, std::move(done));
   api_.template read_from<Info>(
       api_.group_of(verb.queue), Info{verb.queue},
-      {.timeout = options.timeout, .mode = options.mode},
+      {.timeout = options.timeout, .mode = options.mode, .kept_user = options.user()},
       [this, kept, alive = api_.waiters().alive()](const Result<QueueDetails>& details,
                                                    const Origin& origin) {
         if (!*alive) {
