@@ -238,7 +238,11 @@ def test_a_backup_cannot_end_before_a_command_that_another_replica_applies(three
     assert f"node 3 has crashed at the later command {numbers[1]}" in refused.stderr.decode()
     nodes[2].kill()
     done = run(three, "backup", f"{directory}/short.qb", "--before", numbers[0])
-    assert done.returncode == 0 and b"Node 3 is down, and may have applied more" in done.stderr
+    assert done.returncode == 0 and b"Node 3 was not asked" in done.stderr
+    nodes[1].kill()
+    del three.nodes[2], three.nodes[3]
+    done = run(three, "backup", f"{directory}/alone.qb", "--before", numbers[0], "--survivor")
+    assert done.returncode == 0 and done.stderr.count(b"was not asked") == 2, done
 
 
 def test_the_meta_group_and_a_data_group_can_be_rescued_together(three, directory):

@@ -100,7 +100,8 @@ Exit create(Session& asked) {
     const bool may_lack_majority = !is_survivor && row_of(status.code()).retry != Retry::kNo;
     return session.fail(
         may_lack_majority
-            ? status.saying(status.message() + "; if a majority is lost for good, use --survivor")
+            ? status.saying(status.message() +
+                            "; try again. Only if a majority is lost for good, use --survivor")
             : status);
   }
   // Notify the cluster that a backup was made, so that it can update its metric for the time of the
@@ -117,8 +118,9 @@ Exit create(Session& asked) {
              std::to_string(group) + ", even if they were acknowledged.\n");
   }
   for (const std::string& node : written->unchecked_nodes) {
-    io.error("Node " + node +
-             " is down, and may have applied more. If you can, start it and repeat the backup.\n");
+    io.error(
+        "Node " + node +
+        " was not asked, and may have applied more. If you can, start it and repeat the backup.\n");
   }
   return Exit::kDone;
 }

@@ -106,10 +106,11 @@ Status check_not_beyond(const node::CommandId& cutoff, node::Group& group, NodeI
                   name + " has crashed at the later command " + suspect->text() +
                       "; use that number, or the backup would lack more writes than necessary");
   }
-  if (group.applied() >= cutoff.index || !group.raft().leader().none()) {
+  if (const NodeId leader = group.raft().leader();
+      group.applied() >= cutoff.index || !leader.none()) {
     return Status(Code::kPreconditionFailed,
                   group_name(cutoff.group) + " is not halted at command " + cutoff.text() + ": " +
-                      name + " has applied it, or the group still has a leader");
+                      (leader.none() ? name + " has applied it" : "it still has a leader"));
   }
   if (const auto& skip = group.crash_guard().awaited_skip(); skip.has_value() && skip != suspect) {
     return Status(Code::kPreconditionFailed,
@@ -167,6 +168,9 @@ void Backups::find_position(bool is_survivor, const Cutoffs& halted,
         return done(status);
       }
       position.indexes[number] = cutoff->second.index;
+      const std::vector<NodeId>& voters = group->raft().config().voters;
+      position.unchecked.insert(voters.begin(), voters.end());
+      position.unchecked.erase(parts_.node.id());
     }
   }
   done(position);

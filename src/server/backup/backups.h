@@ -50,7 +50,7 @@ class Backups {
   struct Position {
     Stamp at = {};
     std::vector<Index> indexes = {};  // by group, beginning with the meta group
-    std::set<NodeId> unchecked = {};  // nodes that have a replica of a halted group, but are down
+    std::set<NodeId> unchecked = {};  // the replicas of halted groups that were not asked
   };
   struct Archive {
     Position position = {};
