@@ -48,6 +48,13 @@ namespace {
 using TakeRow = std::function<bool(std::string_view row)>;
 using Sets = std::deque<Set>;
 
+// Frees the sets one by one. For a million keys, the destructor would block the event loop.
+void close_sets(Call& call, Sets& sets) {
+  for (; !sets.empty(); sets.pop_back()) {
+    call.maybe_yield_prepaid(1);
+  }
+}
+
 // Opens each key only once, even if the command repeats it. As in Redis, every repetition still
 // counts as a keyspace hit or miss in INFO.
 void open_sets(Call& call, Arguments keys, Sets& sets) {
@@ -60,6 +67,9 @@ void open_sets(Call& call, Arguments keys, Sets& sets) {
       ++(seen->second ? call.session.lookups.hits : call.session.lookups.misses);
     }
   }
+  for (; !is_found.empty(); is_found.erase(is_found.begin())) {
+    call.maybe_yield_prepaid(1);
+  }
 }
 
 // A k-way merge of several sets. Each member is stored as a "row", whose name is the member's hash
@@ -71,6 +81,11 @@ class Merge {
     for (Set& each : sets_) {
       push({&each, each.members.first()});
     }
+  }
+
+  void close() {
+    heap_.clear();
+    close_sets(call_, sets_);
   }
 
   [[nodiscard]] bool valid() const { return !heap_.empty(); }
@@ -109,9 +124,11 @@ class Merge {
 };
 
 void unite(Call& call, Arguments keys, const TakeRow& take) {
-  for (Merge all(call, keys); all.valid() && take(all.row());) {
+  Merge all(call, keys);
+  while (all.valid() && take(all.row())) {
     all.skip_to(std::string(all.row()) + '\0');
   }
+  all.close();
 }
 
 void subtract(Call& call, Arguments keys, const TakeRow& take) {
@@ -120,9 +137,10 @@ void subtract(Call& call, Arguments keys, const TakeRow& take) {
   for (Rows::Cursor at = first.members.first(); at.valid(); at.next()) {
     others.skip_to(at.name());
     if (!(others.valid() && others.row() == at.name()) && !take(at.name())) {
-      return;
+      break;
     }
   }
+  others.close();
 }
 
 void intersect(Call& call, Arguments keys, const TakeRow& take) {
@@ -134,9 +152,10 @@ void intersect(Call& call, Arguments keys, const TakeRow& take) {
       return &each == &smallest || each.members.find(at.name()).has_value();
     };
     if (std::ranges::all_of(sets, has_it) && !take(at.name())) {
-      return;
+      break;
     }
   }
+  close_sets(call, sets);
 }
 
 using Combine = void (*)(Call& call, Arguments keys, const TakeRow& take);
