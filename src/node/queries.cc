@@ -67,7 +67,9 @@ state::LocalRead Queries::read_here(state::ServiceId service, state::ReadMode mo
 
 void Queries::add(WaitingRead read, state::ReadMode mode) {
   const bool is_here = read_here(read.service, mode).machine != nullptr;
-  if (is_here && context_.reads_took < kServeTime) {
+  const bool is_held = !read.asked_by.none() && (has_held_ || must_hold(read));
+  has_held_ = has_held_ || is_held;
+  if (is_here && !is_held && context_.reads_took < kServeTime) {
     Context& context = context_;  // the callback may destroy this group
     const Instant begun = context.clock.now();
     serve(read);
@@ -79,8 +81,9 @@ void Queries::add(WaitingRead read, state::ReadMode mode) {
               state_.origin());
     return;
   }
-  // Queue a read that needs no read index but cannot run now: either this event loop iteration has
-  // already spent kServeTime on reads, or a long-running command has yielded halfway.
+  // Queue a read that needs no read index but cannot run now: its link is congested, this event
+  // loop iteration has already spent kServeTime on reads, or a long-running command has yielded
+  // halfway.
   if (is_here || (state_.is_occupied() && staleness_for(mode, context_.clock.now()).has_value())) {
     reads_.serve_later(std::move(read), state_.applied());
     turn_.mark_dirty();
@@ -132,30 +135,46 @@ bool Queries::serve_granted() {
     sort_backlog(served);
     backlog_->sort_at = begun + kSortInterval;
   }
-  // No flow is charged for the time that sorting took.
-  Instant now = backlog_ == nullptr ? begun : context_.clock.now();
-  for (size_t done = 0; done < served.size();) {
-    const std::optional<uint32_t> flow = served[done].flow;
-    serve(served[done]);
-    if (++done == served.size()) {
-      break;
-    }
-    const Instant before = std::exchange(now, context_.clock.now());
-    if (backlog_ != nullptr && flow.has_value()) {
-      backlog_->fair_queue.charge({.user = *flow}, now - before);
-      backlog_times_.add(*flow, now - before, now);
-    }
-    if (now - begun >= kServeTime) {
-      served.erase(served.begin(), served.begin() + static_cast<ptrdiff_t>(done));
-      reads_.put_back(std::move(served), state_.applied());
-      if (backlog_ == nullptr) {
-        backlog_ = std::make_unique<Backlog>(Backlog{now + kSortInterval});
+  // The reads that must be held are moved to the front.
+  auto held_end = served.begin();
+  auto next = served.begin();
+  for (Duration spent; next != served.end() && spent < kServeTime; ++next) {
+    if (must_hold(*next)) {
+      if (held_end != next) {
+        *held_end = std::move(*next);
       }
-      return true;
+      ++held_end;
+      continue;
+    }
+    const Instant before = context_.clock.now();
+    serve(*next);
+    const Instant now = context_.clock.now();
+    spent = spent + (now - before);
+    if (backlog_ != nullptr && next->flow.has_value()) {
+      backlog_->fair_queue.charge({.user = *next->flow}, now - before);
+      backlog_times_.add(*next->flow, now - before, now);
     }
   }
-  backlog_.reset();
-  return false;
+  const bool is_late = next != served.end();
+  has_held_ = held_end != served.begin() || (has_held_ && is_late);
+  served.erase(held_end, next);
+  if (!served.empty()) {
+    reads_.put_back(std::move(served), state_.applied());
+  }
+  if (!is_late && !has_held_) {
+    backlog_.reset();
+  } else if (backlog_ == nullptr) {
+    backlog_ = std::make_unique<Backlog>(Backlog{begun + kSortInterval});
+  }
+  return is_late;  // the next tick looks at the held reads again
+}
+
+bool Queries::must_hold(const WaitingRead& read) const {
+  if (read.asked_by.none()) {
+    return false;
+  }
+  const ResponseWindows::Link link = requests_.link_to(read.asked_by);
+  return windows_.is_full(read, link) || requests_.windows().is_full(read, link);
 }
 
 // The reads of one flow keep their order. Among flows of equal rank, the shortest goes first.
@@ -186,6 +205,11 @@ void Queries::serve(WaitingRead& read) {
     gate_.write_fill(read, time, answer);
   }
   const Status status = state_.machine().query(read.service, read.body, time, answer);
+  if (!read.asked_by.none()) {
+    const ResponseWindows::Link link = requests_.link_to(read.asked_by);
+    windows_.add(read, link, answer.size());
+    requests_.windows().add(read, link, answer.size());
+  }
   read.done(status, answer, state_.origin());
 }
 

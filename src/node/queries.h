@@ -10,6 +10,9 @@
 //
 // Reads are served in the order of their arrival. Only a lasting backlog is sorted by fair
 // queueing, so that one user with thousands of slow reads cannot make the others time out.
+//
+// A link to a peer drops what does not fit into its send queue. So a forwarded read is held while
+// many responses to its user wait there (response_windows.h).
 #pragma once
 
 #include <memory>
@@ -22,6 +25,7 @@
 #include "node/group_log.h"
 #include "node/group_state.h"
 #include "node/reads.h"
+#include "node/response_windows.h"
 #include "node/timeouts.h"
 #include "node/turns.h"
 
@@ -74,7 +78,7 @@ class Queries {
   [[nodiscard]] const UserTimes& backlog_times() const { return backlog_times_; }
 
  private:
-  // Exists while each call of serve_granted() runs out of time.
+  // Exists while each call of serve_granted() runs out of time, or holds reads.
   struct Backlog {
     Instant sort_at;
     FairQueue fair_queue = {};
@@ -84,6 +88,7 @@ class Queries {
   // Returns an upper bound on how stale the local state is. Returns nothing if `mode` does not
   // allow a local read right now; the read then needs a read index first.
   [[nodiscard]] std::optional<Duration> staleness_for(state::ReadMode mode, Instant now) const;
+  [[nodiscard]] bool must_hold(const WaitingRead& read) const;
   void serve(WaitingRead& read);
 
   Context& context_;
@@ -95,6 +100,8 @@ class Queries {
   Reads reads_;
   std::unique_ptr<Backlog> backlog_;
   UserTimes backlog_times_;
+  ResponseWindows windows_{ResponseWindows::kGroupBytes};
+  bool has_held_ = false;  // new forwarded reads must queue up, or they would starve the held ones
 };
 
 }  // namespace quorate::node

@@ -25,8 +25,9 @@ struct WaitingRead {
   state::Done done;
   Instant begun;
   Instant deadline;
-  NodeId keeper = {};  // the node that wants to cache the response; zero if there is none
-  uint32_t user = 0;   // see Query::user
+  NodeId keeper = {};    // the node that wants to cache the response; zero if there is none
+  NodeId asked_by = {};  // see Forwarded::asked_by
+  uint32_t user = 0;     // see Query::user
   std::optional<uint32_t> flow = {};  // `user` or Options::flow_of_query; only set in a backlog
 };
 

@@ -19,7 +19,8 @@ Requests::Requests(const World& world, Context& context, const Parts& parts, uin
       turns_(parts.turns),
       failure_(parts.failure),
       founding_(parts.founding),
-      calls_(world.clock, world.timer, parts.outboxes.ordered()),
+      outbox_(parts.outboxes.ordered()),
+      calls_(world.clock, world.timer, outbox_),
       forwarder_(*this, context.options.id),
       repeater_(*this, world.registry, context.counters,
                 {context.options.id,
@@ -239,6 +240,7 @@ bool Requests::serve_here(Forwarded& request) {
   read.done = std::move(request.done);
   read.deadline = request.deadline;
   read.user = request.user;
+  read.asked_by = request.asked_by;
   if (request.kind == ForwardKind::kFetch) {
     read.keeper = request.asked_by.none() ? context_.options.id : request.asked_by;
   }

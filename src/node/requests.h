@@ -22,6 +22,7 @@
 #include "node/founding.h"
 #include "node/pacer.h"
 #include "node/reads.h"
+#include "node/response_windows.h"
 #include "node/timeouts.h"
 #include "node/turns.h"
 #include "rpc/calls.h"
@@ -124,6 +125,9 @@ class Requests final : private ForwardRoutes, private Pacer::Host {
   // ---- from its groups --------------------------------------------------------------------------
   // The term in which this node leads the group, or zero if it does not.
   [[nodiscard]] Term term_led(GroupId id) const;
+  // Returns the state of the link on which responses to this peer are sent.
+  [[nodiscard]] rpc::Outbox::Progress link_to(NodeId peer) { return outbox_.progress(peer); }
+  [[nodiscard]] ResponseWindows& windows() { return windows_; }
   // take_back() reroutes a command that this node accepted as the leader but could not commit: the
   // command was never logged, or its log entry was overwritten. If `first` is true, the command
   // goes to the head of the group's retry queue.
@@ -210,6 +214,8 @@ class Requests final : private ForwardRoutes, private Pacer::Host {
   Turns& turns_;
   const Status& failure_;
   const Founding& founding_;
+  rpc::Outbox& outbox_;
+  ResponseWindows windows_{ResponseWindows::kNodeBytes};
   rpc::Calls calls_;
   Forwarder forwarder_;
   Repeater repeater_;

@@ -151,6 +151,7 @@ void Outbox::send(Open& open) {
   ++counters_.frames;
   counters_.items += std::exchange(open.items, 0);
   counters_.bytes += open.frame.size();
+  open.total_bytes += open.frame.size();
   const uint64_t number = open.number++;
   std::string frame = std::exchange(open.frame, std::string());
   const bool taken = order_ == Order::kFirst ? net_.send_first(open.peer, std::move(frame))

@@ -145,6 +145,15 @@ class Outbox {
   }
   // The number of the frame that would contain the next item for this peer.
   [[nodiscard]] uint64_t open_frame(NodeId peer) { return open_of(peer).number; }
+  // The total size of the frames that this outbox has passed to the network for this peer, and the
+  // bytes that still wait in the network's send queue.
+  struct Progress {
+    uint64_t total;
+    uint64_t queued;
+  };
+  [[nodiscard]] Progress progress(NodeId peer) {
+    return {open_of(peer).total_bytes, net_.queued_bytes(peer)};
+  }
   void set_drop_handler(DropHandler handler) { on_drop_ = std::move(handler); }
   [[nodiscard]] const Counters& counters() const { return counters_; }
 
@@ -154,6 +163,7 @@ class Outbox {
     std::string frame;  // empty, or starts with the frame header
     uint64_t number = 1;
     uint64_t items = 0;
+    uint64_t total_bytes = 0;
     size_t usual_bytes = 0;  // size of recent frames, used to reserve memory
   };
 
