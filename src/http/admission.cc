@@ -98,23 +98,35 @@ void Connection::turn_away(const Status& status) {
 void Connection::enter_gate(const std::shared_ptr<LiveExchange>& exchange) {
   if (shared_->options.gate == nullptr) {
     enter_open(exchange);
-    return;
+  } else {
+    admit(shared_, exchange);
   }
+}
+
+// A request that has been queued is admitted a second time, because its token may have been revoked
+// meanwhile. REQUIRES: the server exists.
+void Connection::admit(const std::weak_ptr<Server::Shared>& server,
+                       const std::shared_ptr<LiveExchange>& exchange) {
   const Result<listener::Credentials> credentials =
       shown_in(exchange->request().header("Authorization").value_or(""));
   if (!credentials.ok()) {
     exchange->send(refusal(credentials.status()));
     return;
   }
-  shared_->options.gate->admit(
-      *credentials, exchange->request().peer,
-      [exchange, gate = shared_->options.gate,
-       server = std::weak_ptr<Server::Shared>(shared_)](Result<CallerRef> caller) {
+  listener::Gate* const gate = server.lock()->options.gate;
+  gate->admit(
+      *credentials, exchange->request().peer, [exchange, gate, server](Result<CallerRef> caller) {
         if (!caller.ok()) {
           exchange->send(refusal(caller.status()));
           return;
         }
+        const bool was_queued = exchange->request().caller != nullptr;
         exchange->set_caller(*caller);
+        if (const auto shared = server.lock();
+            shared && !was_queued && shared->must_queue(*exchange)) {
+          shared->queue_request(exchange, [server, exchange] { admit(server, exchange); });
+          return;
+        }
         Router::Route& route = *exchange->route();
         if (route.text.access == Access::kAdmin && !(*caller)->administers()) {
           exchange->send(
@@ -149,7 +161,12 @@ void Connection::enter_open(const std::shared_ptr<LiveExchange>& exchange) {
             "http.hosts")));
     return;
   }
-  handle(shared_, exchange);
+  if (shared_->must_queue(*exchange)) {
+    shared_->queue_request(
+        exchange, [server = std::weak_ptr(shared_), exchange] { handle(server, exchange); });
+  } else {
+    handle(shared_, exchange);
+  }
 }
 
 void Connection::note(const LiveExchange& exchange, int status) {

@@ -239,7 +239,8 @@ void Connection::dispatch() {
     return;
   }
   if (exchange->is_long_work()) {
-    shared_->queue_work([self = self(), exchange] { self->route(exchange); });
+    shared_->queue_work(Server::Shared::kLargeBodies,
+                        [self = self(), exchange] { self->route(exchange); });
   } else {
     route(exchange);
   }
@@ -319,11 +320,12 @@ void Connection::handle_unpacked(const std::weak_ptr<Server::Shared>& server,
   }
   const std::optional<Status> status = exchange->decode_body(shared->options.body_bytes_max);
   if (!status.has_value()) {
-    shared->queue_work([server, exchange] { handle_unpacked(server, exchange); });
+    shared->queue_work(Server::Shared::kLargeBodies,
+                       [server, exchange] { handle_unpacked(server, exchange); });
     return;
   }
   if (status->ok()) {
-    exchange->route()->handler(exchange->request(), Responder(exchange));
+    shared->run_handler(exchange);
     return;
   }
   Response response = error_response(*status);

@@ -68,8 +68,10 @@ class Connection final : public listener::Connection {
   [[nodiscard]] bool is_large() const;
   void dispatch();
   void route(const std::shared_ptr<LiveExchange>& exchange);
-  // handle() and handle_unpacked() are static because a request (an exchange) may outlive its
-  // connection, and even the server.
+  // admit(), handle() and handle_unpacked() are static because a request (an exchange) may outlive
+  // its connection, and even the server.
+  static void admit(const std::weak_ptr<Server::Shared>& server,
+                    const std::shared_ptr<LiveExchange>& exchange);
   static void handle(const std::weak_ptr<Server::Shared>& server,
                      const std::shared_ptr<LiveExchange>& exchange);
   static void handle_unpacked(const std::weak_ptr<Server::Shared>& server,

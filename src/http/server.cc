@@ -7,6 +7,7 @@
 #include <utility>
 
 #include "http/connection.h"
+#include "http/live_exchange.h"
 #include "http/shared.h"
 
 namespace quorate::http {
@@ -40,6 +41,12 @@ listener::Connections::Limits limits_of(const ServerOptions& options) {
                         options.write_timeout, options.stream_ping})};
 }
 
+// The result is never Shared::kLargeBodies.
+uint32_t flow_of(const LiveExchange& exchange) {
+  const Caller* const caller = exchange.request().caller.get();
+  return caller != nullptr ? user_hash_of(caller) : user_hash_of(exchange.route()->text.pattern);
+}
+
 }  // namespace
 
 Server::Shared::Shared(boost::asio::io_context& loop, const env::Clock& clock, Router& table,
@@ -64,21 +71,62 @@ std::shared_ptr<listener::Connection> Server::Shared::make(std::unique_ptr<liste
 
 void Server::Shared::on_sweep() { date = http_date(clock_.wall()); }
 
-void Server::Shared::queue_work(UniqueFunction<void()> next) {
-  work.push_back(std::move(next));
-  if (work.size() == 1) {
+void Server::Shared::queue_work(uint32_t flow, UniqueFunction<void()> next) {
+  if (work.empty()) {
     run_work();
   }
+  work[flow].push_back(std::move(next));
+}
+
+void Server::Shared::run_handler(const std::shared_ptr<LiveExchange>& exchange) {
+  constexpr Duration kSlowHandler = Duration::micros(100);
+  const Instant begun = now();
+  exchange->route()->handler(exchange->request(), Responder(exchange));
+  if (now() - begun >= kSlowHandler) {
+    queue_work(flow_of(*exchange), [] {});
+  }
+}
+
+bool Server::Shared::must_queue(const LiveExchange& exchange) const {
+  return !work.empty() && work.contains(flow_of(exchange));
+}
+
+void Server::Shared::queue_request(const std::shared_ptr<LiveExchange>& exchange,
+                                   UniqueFunction<void()> resume) {
+  // The request's own timeout only starts with its handler.
+  constexpr Duration kWaitMax = Duration::seconds(4);
+  queue_work(flow_of(*exchange), [this, exchange, resume = std::move(resume),
+                                  latest = now() + kWaitMax]() mutable {
+    if (is_draining()) {
+      exchange->send(
+          error_response(Status(Code::kUnavailable, "this node is stopping; try another node")));
+    } else if (now() > latest) {
+      exchange->send(error_response(Status(Code::kResourceExhausted,
+                                           "too many slow requests are queued; nothing was changed",
+                                           Reason::kOverloaded)));
+    } else {
+      resume();
+    }
+  });
 }
 
 void Server::Shared::run_work() {
   loop_.post([self = weak_from_this()] {
+    constexpr Duration kTurn = Duration::millis(2);
     const auto shared = std::static_pointer_cast<Shared>(self.lock());
     if (!shared || shared->work.empty()) {
       return;
     }
-    shared->work.front()();
-    shared->work.pop_front();
+    const auto next = shared->work.upper_bound(shared->last_flow);
+    auto& [flow, tasks] = next == shared->work.end() ? *shared->work.begin() : *next;
+    shared->last_flow = flow;
+    const Instant end = shared->now() + kTurn;
+    for (; !tasks.empty() && shared->now() < end; tasks.pop_front()) {
+      tasks.front()();
+    }
+    if (tasks.empty()) {
+      shared->work.erase(shared->last_flow);
+    }
     if (!shared->work.empty()) {
       shared->run_work();
     }

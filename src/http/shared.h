@@ -3,6 +3,7 @@
 #pragma once
 
 #include <deque>
+#include <map>
 #include <memory>
 #include <string>
 #include <unordered_map>
@@ -11,6 +12,8 @@
 #include "listener/connections.h"
 
 namespace quorate::http {
+
+class LiveExchange;
 
 struct RouteMetrics {
   Counter* by_class[6] = {};  // indexed by status / 100
@@ -24,9 +27,16 @@ struct Server::Shared final : listener::Connections {
   [[nodiscard]] std::shared_ptr<listener::Connection> make(
       std::unique_ptr<listener::Stream> stream, listener::Connection::Origin origin) override;
   void on_sweep() override;
-  // Queues a task that may take milliseconds, such as handling a large body. Each task runs in a
-  // handler of its own, so that the event loop serves other connections in between.
-  void queue_work(UniqueFunction<void()> work);
+  // Queues a task that may take milliseconds, so that the event loop serves other connections in
+  // between. The flows take turns. Each user is a flow, or each route if there are no users.
+  static constexpr uint32_t kLargeBodies = 0;  // the flow that parses and decompresses them
+  void queue_work(uint32_t flow, UniqueFunction<void()> work);
+  // Runs the handler of a request's route. After a slow one, the next requests of its flow must be
+  // queued, so that they delay neither other flows nor Raft.
+  void run_handler(const std::shared_ptr<LiveExchange>& exchange);
+  [[nodiscard]] bool must_queue(const LiveExchange& exchange) const;
+  // Calls `resume` as a task, or refuses the request if it has waited too long.
+  void queue_request(const std::shared_ptr<LiveExchange>& exchange, UniqueFunction<void()> resume);
   void run_work();
   // Records a response in the metrics. `route` is null if the request matched no route.
   void count(const Router::Route* route, int status, Duration took);
@@ -34,7 +44,9 @@ struct Server::Shared final : listener::Connections {
   Router& router;
   const ServerOptions options;
   Metrics* const metrics;
-  std::deque<UniqueFunction<void()>> work;
+  // The tasks of each flow. No queue is empty.
+  std::map<uint32_t, std::deque<UniqueFunction<void()>>> work;
+  uint32_t last_flow = 0;  // whose turn it was last
   std::unordered_map<const Router::Route*, RouteMetrics> by_route;
   std::string date;  // the value of the Date header; on_sweep() refreshes it
 };

@@ -136,14 +136,29 @@ struct Listener::State : std::enable_shared_from_this<State> {
       pause();
       return;
     }
+    start_stream(std::move(socket));
+    // A busy loop runs this handler only every few milliseconds. With one connection each time, a
+    // health check would wait for seconds behind a burst of new connections. TLS is exempt, because
+    // so many handshakes at once would delay the messages of Raft.
+    constexpr int kAcceptsAtOnce = 32;
+    IoError failure;
+    acceptor.non_blocking(true, failure);
+    for (int count = 1; count < kAcceptsAtOnce && !failure && !tls; ++count) {
+      if (tcp::socket next = acceptor.accept(failure); !failure) {
+        start_stream(std::move(next));
+      }
+    }
+    if (acceptor.is_open()) {  // the callback may have stopped us
+      accept();
+    }
+  }
+
+  void start_stream(tcp::socket socket) {
     IoError ignored;
     socket.set_option(tcp::no_delay(true), ignored);
     enable_keepalive(socket);
     accepted(tls ? make_tls_stream(std::move(socket), tls->context())
                  : make_plain_stream(poller, std::move(socket)));
-    if (acceptor.is_open()) {  // the callback may have stopped us
-      accept();
-    }
   }
 
   void pause() {
