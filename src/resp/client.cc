@@ -443,8 +443,10 @@ Pipeline& Client::pipeline_of(GroupId group) {
 // - This node has no replica that can serve the requested consistency level.
 // - An earlier command to the group is still in flight.
 // - The command turns out to write or to take long.
+// - Such reads have already made this turn of the event loop long. The group queues reads fairly.
 bool Client::read_locally(Table::Entry& entry, Arguments arguments, GroupId group) {
-  if (options_.need_log() ||
+  constexpr Duration kReadTimePerTurn = Duration::millis(10);
+  if (options_.need_log() || context_.last_read_at - context_.first_read_at >= kReadTimePerTurn ||
       (!pipeline_of(group).is_idle() && !MUTANT(pipeline_reads_overtake_writes))) {
     return false;
   }
@@ -465,7 +467,13 @@ bool Client::read_locally(Table::Entry& entry, Arguments arguments, GroupId grou
   std::string& out = is_next ? connection_.reply().out() : buffer;
   const size_t begin = out.size();
   Reply reply(out, connection_.protocol(), limits::kRedisReplyBytesMax);
-  if (state->read(run, arguments, here.now, reply, context_.lookups) != redis::Outcome::kDone) {
+  const redis::Outcome outcome = state->read(run, arguments, here.now, reply, context_.lookups);
+  if (std::exchange(context_.last_read_at, context_.clock.now()) == Instant()) {
+    context_.first_read_at = context_.last_read_at;
+    context_.timer.defer(context_.lifetime.guard(
+        [&context = context_] { context.first_read_at = context.last_read_at = {}; }));
+  }
+  if (outcome != redis::Outcome::kDone) {
     return false;
   }
   if (const size_t bytes = out.size() - begin;
@@ -484,7 +492,7 @@ bool Client::read_locally(Table::Entry& entry, Arguments arguments, GroupId grou
     // Pipelined commands arrive together. Measure each read from the end of the previous one, so
     // that its latency does not include the earlier reads.
     const Instant begun = std::max(connection_.used_at(), read_ended_at_);
-    read_ended_at_ = context_.clock.now();
+    read_ended_at_ = context_.last_read_at;
     entry.stats.seconds->record(read_ended_at_ - begun);
     if (read_ended_at_ - begun >= context_.slow_after) {
       context_.slow_log.add(*this, read_ended_at_ - begun, arguments);

@@ -167,6 +167,11 @@ struct Context : Backend {
   bool is_always_cluster = false;
   bool syncs_writes = true;  // false if writes are acknowledged before they are synced
 
+  // When the first and the last direct read of the local replica have ended in this turn of the
+  // event loop. Both are zero if there was none.
+  Instant first_read_at = {};
+  Instant last_read_at = {};
+
   // The remaining fields are for INFO and CLIENT LIST.
   std::string version = "0";
   std::string host = "127.0.0.1";  // the listen address
