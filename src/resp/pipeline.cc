@@ -357,14 +357,25 @@ void Pipeline::deliver(const kv::Ran& ran) {
   }
 }
 
+bool is_timeout_conclusive(const Caller* caller, Subject subject) {
+  const auto allows_writes = [subject](const Caller::Grant& grant) {
+    const bool is_for_keys = grant.service == static_cast<uint8_t>(state::ServiceId::kKv);
+    return (grant.rights & rights::kWrite) != 0 &&
+           (grant.service == Caller::kEveryService || is_for_keys == (subject == Subject::kKeys));
+  };
+  return subject != Subject::kCache &&
+         (caller == nullptr || std::ranges::any_of(caller->grants(), allows_writes));
+}
+
 void report_failure(Backend& backend, const Scope& scope, const FailedRequest& request,
                     const Status& status) {
   if (row_of(status.code()).retry != Retry::kNo && !is_short_of_memory(status) &&
       backend.on_timeout) {
     // Any client can cause its own refusals, and a reader must not be able to make nodes unready.
     backend.on_timeout(request.group, request.begun, scope.caller(),
-                       status.code() == Code::kResourceExhausted || is_reader(scope) ||
-                           request.subject == Subject::kService);
+                       status.code() == Code::kResourceExhausted ||
+                           !is_timeout_conclusive(scope.caller(), request.subject) ||
+                           (request.subject == Subject::kKeys && is_reader(scope)));
   }
 }
 

@@ -121,9 +121,11 @@ class Pipeline {
   bool uses_other_protocol_ = false;  // sent_ is being retried with the other RESP version
 };
 
-// A request to a service can time out for reasons outside its group, such as a cache's backing
-// store.
-enum class Subject : uint8_t { kKeys, kService };
+enum class Subject : uint8_t { kKeys, kService, kCache };
+// True if a timeout of this request shows a problem of the cluster, whatever else the user is
+// doing. That is not so for a user who may only read the subject, or for the cache, whose backing
+// store may be down. `caller` may be null.
+[[nodiscard]] bool is_timeout_conclusive(const Caller* caller, Subject subject);
 struct FailedRequest {
   GroupId group;
   Instant begun;

@@ -127,8 +127,12 @@ void start_verb(Client& client, Arguments arguments, Ticket ticket) {
   const auto ended = std::make_shared<bool>(false);
   const uint64_t call =
       api.call(verb, source, options,
-               [place, ended, &verb](const Result<verb::Printable>& said, const state::Origin&) {
+               [place, ended, &verb, blocks = options.until != Instant()](
+                   const Result<verb::Printable>& said, const state::Origin& origin) {
                  *ended = true;
+                 if (!blocks) {
+                   place.report_if_timed_out(said, origin, Subject::kService);
+                 }
                  if (verb.may_wait) {
                    place.client().end_wait();
                  }

@@ -16,6 +16,7 @@
 #include "http/docs_page.h"
 #include "kv/api/http.h"
 #include "resp/families.h"
+#include "resp/pipeline.h"
 #include "server/access/audit.h"
 #include "server/access/gate.h"
 #include "server/access/node_access.h"
@@ -420,11 +421,15 @@ Status Assembly::open_http() {
   options.gate = gate_.get();
   options.identity = [this] { return admin_->identity(); };
   options.on_timeout = [this](GroupId group, Instant begun, const http::Request& request) {
-    // A request to another service can time out for other reasons, such as a cache's backing store.
-    const bool is_on_keys = request.target.starts_with("/v1/kv");
+    const auto is_under = [&](std::string_view path) { return request.target.starts_with(path); };
+    const resp::Subject subject = is_under("/v1/kv") || is_under("/v1/keyspaces")
+                                      ? resp::Subject::kKeys
+                                  : is_under("/v1/caches") ? resp::Subject::kCache
+                                                           : resp::Subject::kService;
     const Caller* const caller = request.caller.get();
     node_->requests().note_timeout(
-        group, {begun, !is_on_keys || !may_write_any_key(caller), user_hash_of(caller)});
+        group, {begun, !is_under("/v1/") || !resp::is_timeout_conclusive(caller, subject),
+                user_hash_of(caller)});
   };
   // Validate the Host header to prevent DNS rebinding. That is unnecessary with authentication or
   // TLS, since either one already stops the attack.

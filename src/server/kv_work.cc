@@ -241,14 +241,6 @@ std::optional<RedisCommands> redis_commands_in(const state::BatchCommand& comman
                        .user = run->user};
 }
 
-bool may_write_any_key(const Caller* caller) {
-  return caller == nullptr || std::ranges::any_of(caller->grants(), [](const Caller::Grant& grant) {
-           return (grant.rights & rights::kWrite) != 0 &&
-                  (grant.service == Caller::kEveryService ||
-                   grant.service == static_cast<uint8_t>(state::ServiceId::kKv));
-         });
-}
-
 // A script is identified by the first argument of the request's first speculative command, which is
 // its source, its SHA1 or the name of its function. For a geo command, it is the key. Slow reads
 // and transactions with WATCH have no such command, and count as one script.

@@ -31,9 +31,6 @@ struct RedisCommands {
 // Returns the Redis commands inside a command from the Raft log, or nullopt if it contains none.
 [[nodiscard]] std::optional<RedisCommands> redis_commands_in(const state::BatchCommand& command);
 
-// `caller` may be null.
-[[nodiscard]] bool may_write_any_key(const Caller* caller);
-
 // The implementations of the members of node::Options that have the same names.
 [[nodiscard]] uint32_t flow_of_query(state::ServiceId service, std::string_view query);
 [[nodiscard]] node::Sender sender_of(const state::BatchCommand& command);

@@ -42,7 +42,7 @@ Taken get(Client& client, Arguments arguments) {
   caches_of(client).call(cache::Get{arguments[1], arguments[2]}, reading(client),
                          [place = place_of(client, *ticket), wants_version](
                              const Result<cache::Entry>& entry, const Origin& origin) {
-                           place.report_if_timed_out(entry, origin, Subject::kService);
+                           place.report_if_timed_out(entry, origin, Subject::kCache);
                            if (entry.ok()) {
                              place.finish([&](Reply& reply) {
                                if (wants_version) {
@@ -72,7 +72,7 @@ Taken get_many(Client& client, Arguments arguments) {
   caches_of(client).call(verb, reading(client),
                          [place = place_of(client, *ticket), count = verb.keys.size()](
                              const Result<cache::Entries>& entries, const Origin& origin) {
-                           place.report_if_timed_out(entries, origin, Subject::kService);
+                           place.report_if_timed_out(entries, origin, Subject::kCache);
                            if (!entries.ok()) {
                              return place.fail(entries.status());
                            }
@@ -99,7 +99,7 @@ Taken write(Client& client, const V& verb, const std::vector<std::string_view>& 
   caches_of(client).call(verb, call_options(client),
                          [place = place_of(client, *ticket)](
                              const Result<typename V::Answer>& answer, const Origin& origin) {
-                           place.report_if_timed_out(answer, origin, Subject::kService);
+                           place.report_if_timed_out(answer, origin, Subject::kCache);
                            place.finish([&](Reply& reply) {
                              if (answer.ok()) {
                                ReplySink::write(verb::Printable(*answer), V::kVerb.reply, reply);
