@@ -3,6 +3,7 @@
 procedures of docs/operations/failures.md get that group running again."""
 import concurrent.futures
 import contextlib
+import random
 import re
 import select
 import shlex
@@ -11,6 +12,7 @@ import socket
 import subprocess
 import time
 
+import httpx
 import pytest
 import redis
 
@@ -274,17 +276,20 @@ def test_a_read_overtakes_a_backlog_of_slow_reads(directory, tmp_path, keep, has
         keep(cluster)
 
 
-@pytest.mark.parametrize("kind", ["slow", "large"])
+@pytest.mark.parametrize("kind", ["slow", "large", "compressed"])
 def test_an_http_read_overtakes_the_same_reads_of_another_user(directory, tmp_path, keep, kind):
-    """Slow reads queue up at the leader, and large ones at the node that has received them."""
+    """Slow reads queue up at the leader, and large ones at the node that has received them. The
+    compressed ones need no group, and queue up in the HTTP server."""
     def request_of(token):
         return (f"{line} HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer {token}\r\n"
-                f"Content-Length: {len(body)}\r\n\r\n").encode() + body
+                f"Accept-Encoding: gzip\r\nContent-Length: {len(body)}\r\n\r\n").encode() + body
 
     count, line, body = 100, "GET /v1/kv/large", b""
     if kind == "slow":
         count, line = 800, "POST /v1/kv:commands"
         body = b"".join(redis.Connection().pack_command("HSCAN hash 0 COUNT 6000 MATCH *x"))
+    elif kind == "compressed":
+        count, line = 800, "GET /v1/kv/text?consistency=eventual"
     with contextlib.ExitStack() as stack:
         cluster = stack.enter_context(Cluster(directory, settings={**STEADY, **secured(tmp_path)}))
         nodes = cluster.nodes.values()
@@ -294,6 +299,7 @@ def test_an_http_read_overtakes_the_same_reads_of_another_user(directory, tmp_pa
         client = redis.Redis(port=node.resp, password=ROOT, socket_timeout=120)
         client.hset("hash", mapping={f"field-{number}": "" for number in range(6_000)})
         client.set("large", b"v" * 2_000_000)
+        client.set("text", random.randbytes(100_000).hex())
         flooder, other = (token_of(node, name, "--grant", "reader") for name in ("one", "two"))
         stack.enter_context(sent(node, f'AUTH {ROOT}\r\nEVAL "while true do end" 0\r\n'.encode()))
         cluster.wait(lambda: "" if any(" long_command " in n.log_text() for n in nodes) else "none")
@@ -308,6 +314,72 @@ def test_an_http_read_overtakes_the_same_reads_of_another_user(directory, tmp_pa
             client.script_kill()
         assert connection.recv(12) == b"HTTP/1.1 200"
         assert len(answered.poll(0)) < count * 3 / 4
+        keep(cluster)
+
+
+def test_a_queued_http_request_fails_if_its_token_is_revoked_meanwhile(directory, tmp_path, keep):
+    with contextlib.ExitStack() as stack:
+        cluster = stack.enter_context(Cluster(directory, count=1, settings=secured(tmp_path)))
+        node = cluster.nodes[1]
+        node.start()
+        cluster.wait(lambda: "" if node.ready() else "the node is not ready")
+        client = redis.Redis(port=node.resp, password=ROOT)
+        client.set("text", random.randbytes(100_000).hex())
+        token = token_of(node, "other", "--grant", "writer")
+        rest = (f" HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer {token}\r\n"
+                "Accept-Encoding: gzip\r\nContent-Length: 0\r\n\r\n")
+        for line in ["GET /v1/kv/text?consistency=eventual"] * 500 + ["PUT /v1/kv/late"]:
+            connection = stack.enter_context(socket.create_connection(("127.0.0.1", node.http)))
+            connection.sendall((line + rest).encode())
+        root = {"Authorization": f"Bearer {ROOT}"}
+        httpx.delete(f"http://127.0.0.1:{node.http}/access/tokens/other", headers=root,
+                     verify=False).raise_for_status()  # loading certificates would take too long
+        assert connection.recv(12) in (b"HTTP/1.1 401", b"HTTP/1.1 429")
+        assert not client.exists("late")
+        keep(cluster)
+
+
+@pytest.mark.unsanitized
+def test_no_response_is_dropped_if_a_follower_is_slower_than_its_leader(three):
+    """The responses are three times as large as the send queue of a link."""
+    three.wait_settled()
+    leader, follower = three.leader(), three.followers()[0]
+    client_of(leader).set("key", b"v" * 500_000)
+    with contextlib.ExitStack() as stack:
+        connections = [stack.enter_context(socket.create_connection(("127.0.0.1", follower.resp)))
+                       for _ in range(400)]
+        leader.pause()
+        for connection in connections:
+            connection.sendall(b"GET key\r\n")
+        time.sleep(0.2)
+        follower.pause()
+        leader.resume()
+        time.sleep(0.5)
+        follower.resume()
+        for connection in connections:
+            assert connection.recv(9, socket.MSG_WAITALL) == b"$500000\r\n"
+            connection.close()
+
+
+def test_pipelined_reads_of_the_local_replica_do_not_block_other_clients(directory, keep):
+    with contextlib.ExitStack() as stack:
+        cluster = stack.enter_context(Cluster(directory, count=1, settings=ONE_PARTITION))
+        node = cluster.start().nodes[1]
+        client = client_of(node)
+        client.zadd("z", {f"member-{number}": number for number in range(6_000)})
+        flood = [stack.enter_context(socket.create_connection(("127.0.0.1", node.resp)))
+                 for _ in range(30)]
+        node.status()  # the node has now accepted the connections
+        node.pause()
+        for connection in flood:
+            connection.sendall(b"READ EVENTUAL ZINTERCARD 2 z z\r\n" * 30)
+        before = processor_seconds(node)
+        node.resume()
+        assert client.ping()
+        waited = processor_seconds(node) - before
+        for connection in flood:
+            assert connection.recv(7 * 30, socket.MSG_WAITALL) == b":6000\r\n" * 30
+        assert waited < (processor_seconds(node) - before) / 2
         keep(cluster)
 
 
@@ -336,10 +408,14 @@ def test_a_node_is_not_ready_after_a_read_has_timed_out(directory):
     with contextlib.ExitStack() as stack:
         clusters = []
         for request in (b"KV.GET key\r\n", b"WATCH key\r\n", b"SCAN 0\r\n",
+                        b"GET /v1/queues HTTP/1.1\r\nHost: localhost\r\n\r\n",
                         b"GET /v1/kv/key HTTP/1.1\r\nHost: localhost\r\n\r\n"):
             cluster = Cluster(f"{directory}/{len(clusters)}", count=1, settings=ONE_PARTITION)
             clusters.append(stack.enter_context(cluster))
             node = cluster.start().nodes[1]
+            if b"queues" in request:  # it must count even if its user has kept the group busy
+                with pytest.raises(redis.ResponseError):
+                    client_of(node).eval("while true do end", 0)
             stack.enter_context(sent(node, long_command(node, 2 * SECONDS)))
             wait_for_line(cluster, node, STARTED)
             stack.enter_context(sent(node, request, node.http if b"HTTP" in request else node.resp))
