@@ -82,7 +82,9 @@ void Server::Shared::run_handler(const std::shared_ptr<LiveExchange>& exchange) 
   constexpr Duration kSlowHandler = Duration::micros(100);
   const Instant begun = now();
   exchange->route()->handler(exchange->request(), Responder(exchange));
-  if (now() - begun >= kSlowHandler) {
+  const Duration took = now() - begun;
+  // Queueing only pays if such handlers follow each other closely.
+  if (took >= kSlowHandler && begun - std::exchange(slow_handler_end, begun + took) < took) {
     queue_work(flow_of(*exchange), [] {});
   }
 }

@@ -31,7 +31,7 @@ struct Server::Shared final : listener::Connections {
   // between. The flows take turns. Each user is a flow, or each route if there are no users.
   static constexpr uint32_t kLargeBodies = 0;  // the flow that parses and decompresses them
   void queue_work(uint32_t flow, UniqueFunction<void()> work);
-  // Runs the handler of a request's route. After a slow one, the next requests of its flow must be
+  // Runs the handler of a request's route. After slow ones, the next requests of the flow must be
   // queued, so that they delay neither other flows nor Raft.
   void run_handler(const std::shared_ptr<LiveExchange>& exchange);
   [[nodiscard]] bool must_queue(const LiveExchange& exchange) const;
@@ -47,6 +47,7 @@ struct Server::Shared final : listener::Connections {
   // The tasks of each flow. No queue is empty.
   std::map<uint32_t, std::deque<UniqueFunction<void()>>> work;
   uint32_t last_flow = 0;  // whose turn it was last
+  Instant slow_handler_end;
   std::unordered_map<const Router::Route*, RouteMetrics> by_route;
   std::string date;  // the value of the Date header; on_sweep() refreshes it
 };
