@@ -618,6 +618,8 @@ void Group::halt_after_crashes(const raft::Entry& entry) {
                     : "; cannot save the command: " + saved.status().message();
   if (const Status status = check_never_completed(suspect); !status.ok()) {
     why += ". It cannot be skipped, because this node " + status.message();
+  } else {
+    why += ". Its skip file is named " + Skip::file_of(suspect);
   }
   halt(why);
 }

@@ -9,6 +9,7 @@
 #include <string_view>
 #include <vector>
 
+#include "base/crc.h"
 #include "base/ids.h"
 #include "base/status.h"
 #include "base/time.h"
@@ -80,6 +81,12 @@ using state::CommandId;
 
 // A committed command that the operator wants skipped, because it crashes the nodes.
 struct Skip {
+  // Returns the name of the file with which the operator asks for the skip. It ends in a checksum,
+  // because a mistyped number could name a future log entry, and stop a healthy group much later.
+  [[nodiscard]] static std::string file_of(const CommandId& command) {
+    return "skip-" + command.text() + "." + std::to_string(crc32c(command.text()));
+  }
+
   CommandId command;
   bool is_confirmed = false;  // true once it is certain that no replica has completed the command
   bool operator==(const Skip&) const = default;

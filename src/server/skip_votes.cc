@@ -85,7 +85,7 @@ SkipVotes::Vote SkipVotes::vote_on(const node::CommandId& command) const {
     return {.why = status.message()};
   }
   if (skip == skips.end()) {
-    return {.why = "has not been restarted with the file skip-" + command.text()};
+    return {.why = "has not been restarted with the file " + node::Skip::file_of(command)};
   }
   return {Vote::Kind::kAgrees};
 }

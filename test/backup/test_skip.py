@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """A command is skipped only if no acknowledged write is lost. Otherwise a backup can end before it.
 test/cluster/test_long_commands.py tests the other procedures for a halted group."""
+import pathlib
 import re
 import resource
 import shutil
@@ -14,7 +15,8 @@ import redis
 from cluster import Cluster
 from test_archive import catch_up
 from test_backup import run
-from test_long_commands import ONE_PARTITION, client_of, metrics_of, restart, sent, wait_for_line
+from test_long_commands import (ONE_PARTITION, client_of, metrics_of, restart, sent, skip_file,
+                                wait_for_line)
 
 # A start reads a whole log segment into memory, which must fit below the limit of limit_memory().
 SETTINGS = {**ONE_PARTITION, "storage.segment_bytes": "1MiB"}
@@ -51,7 +53,7 @@ def supervise_until_halted(cluster, nodes):
 
 def restart_with_skip_file(nodes, number):
     for node in nodes:
-        (node.data / f"skip-{number}").touch()
+        skip_file(node, number).touch()
     restart(nodes)
 
 
@@ -88,7 +90,7 @@ def test_a_command_that_crashes_all_nodes_is_skipped_once_all_agree(three, direc
     wait_for_line(three, nodes[0], "is not skipped: node 3 has not been restarted with the file")
     nodes[2].kill()
     wait_for_line(three, nodes[0], "is not skipped: node 3 does not respond")
-    (nodes[2].data / f"skip-{number}").touch()
+    skip_file(nodes[2], number).touch()
     nodes[2].start()
     three.wait_healthy()
     assert increment(nodes[0]) == 2
@@ -159,17 +161,34 @@ def test_a_majority_cannot_skip_a_command_that_one_node_has_acknowledged(three, 
     elif fate == "restored from a copy":
         shutil.rmtree(leader.data)
         shutil.copytree(tmp_path / "copy", leader.data)
-    (leader.data / f"skip-{number}").touch()
+    skip_file(leader, number).touch()
     restart_with_skip_file(followers, number)
     leader.start()
     reason = re.compile(f"is not skipped: node {leader.number} (may have completed|has no replica)")
     three.wait(lambda: "" if all(reason.search(node.log_text()) for node in followers) else "none")
     for node in three.nodes.values():
-        (node.data / f"skip-{number}").unlink()
+        skip_file(node, number).unlink()
         node.wrapper = []
     restart(three.nodes.values())
     three.wait_healthy(120)
     assert increment(leader) == 2 and client_of(leader).strlen("k5") == 8_000_001
+
+
+def test_a_node_refuses_to_start_with_a_mistyped_skip_file(directory, keep):
+    """Each of these names would otherwise halt the group when its log reaches that entry."""
+    with Cluster(directory, count=1, settings=SETTINGS) as cluster:
+        node = cluster.start().nodes[1]
+        assert node.stop() == 0
+        right = skip_file(node, "1-57-0").name
+        guide = (pathlib.Path(__file__).parents[2] / "docs/operations/failures.md").read_text()
+        example = re.search(r"touch DATA/(skip[\w.-]+)", guide)[1]
+        for name in "skip-1-57-0", right.replace("57", "75", 1), right[:-1], example:
+            (node.data / name).touch()
+            node.start()
+            assert node.process.wait(60) != 0
+            assert f"the file {name} in the data directory has an invalid" in node.log_text()
+            (node.data / name).unlink()
+        keep(cluster)
 
 
 def test_a_backup_can_end_before_a_command_that_cannot_be_skipped(directory, keep):
@@ -195,7 +214,7 @@ def test_a_backup_can_end_before_a_command_that_cannot_be_skipped(directory, kee
         wait_for_line(cluster, node, "is not skipped: node 1 may have completed")
         assert b"is halted only by the file skip-" in backup(f"1-{entry}-2").stderr
         assert node.stop() == 0
-        (node.data / f"skip-1-{entry}-2").unlink()
+        skip_file(node, f"1-{entry}-2").unlink()
         record_crashes(node, f"1-{entry}-2")
         node.start()
         wait_for_line(cluster, node, "crashed 3 times")

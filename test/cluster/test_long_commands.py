@@ -18,6 +18,7 @@ import redis
 
 from cluster import BINARY, IS_SANITIZED, STEADY, Cluster
 from test_dangerous import ROOT, secured, token_of
+from test_formats import crc32c
 
 ONE_PARTITION = {**STEADY, "cluster.partitions": 1}
 # Long enough for a node to report the command, and for the test to react.
@@ -408,7 +409,7 @@ def test_a_node_is_not_ready_after_a_read_has_timed_out(directory):
     with contextlib.ExitStack() as stack:
         clusters = []
         for request in (b"KV.GET key\r\n", b"WATCH key\r\n", b"SCAN 0\r\n",
-                        b"GET /v1/queues HTTP/1.1\r\nHost: localhost\r\n\r\n",
+                        b"GET http://localhost/v1/queues HTTP/1.1\r\nHost: localhost\r\n\r\n",
                         b"GET /v1/kv/key HTTP/1.1\r\nHost: localhost\r\n\r\n"):
             cluster = Cluster(f"{directory}/{len(clusters)}", count=1, settings=ONE_PARTITION)
             clusters.append(stack.enter_context(cluster))
@@ -573,6 +574,10 @@ def crash_twice(cluster, nodes):
                      first.log_text())[1]
 
 
+def skip_file(node, number):
+    return node.data / f"skip-{number}.{int.from_bytes(crc32c(number.encode()), 'little')}"
+
+
 def restart(nodes):
     for node in nodes:
         assert node.stop() == 0
@@ -602,7 +607,7 @@ def test_a_halted_group_says_so_and_runs_again_without_the_command(three):
         saved = node.data / f"command-{number}.txt"
         assert saved.name in node.log_text()
         saved.unlink()  # the node must save the command again when it skips it
-        (node.data / f"skip-{number}").touch()
+        (node.data / re.search(r"Its skip file is named ([\w.-]+)", node.log_text())[1]).touch()
         node.start()
     three.wait_healthy()
     client = client_of(nodes[0])
@@ -644,7 +649,7 @@ def test_a_single_halted_replica_forwards_requests_and_can_be_rebuilt(three):
     number = crash_twice(three, [node])
     wait_for_line(three, three.leader(), ENDED)
     assert client_of(node).zcard("union") == MEMBERS
-    (node.data / f"skip-{number}").touch()
+    skip_file(node, number).touch()
     restart([node])
     wait_for_line(three, node, "may have completed the command earlier")
     rebuild(three, node)

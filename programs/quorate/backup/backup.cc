@@ -243,7 +243,7 @@ Exit verify(Session& session) {
 
 constexpr Flag kCreateFlags[] = {
     {"--survivor", "", "copy the data of one node after a majority was lost for good"},
-    {"--before", "NUMBER,...", "save a halted group up to the command that crashes it"}};
+    {"--before", "NUMBER,...", "save a halted group as it was before this command"}};
 constexpr Flag kFollowFlags[] = {
     {"--once", "", "exit when the archive is up to date"},
     {"--base-every", "TIME", "how often to start a new base backup (default: 24h)"},

@@ -114,7 +114,7 @@ Status check_not_beyond(const node::CommandId& cutoff, node::Group& group, NodeI
   }
   if (const auto& skip = group.crash_guard().awaited_skip(); skip.has_value() && skip != suspect) {
     return Status(Code::kPreconditionFailed,
-                  name + " is halted only by the file skip-" + skip->text() +
+                  name + " is halted only by the file " + node::Skip::file_of(*skip) +
                       "; unless a node has a skipped- file, delete it and restart the node");
   }
   if (!group.state().is_halted() && (suspect > cutoff || group.applied() < group.log().commit())) {
