@@ -1,9 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "base/caller.h"
 
-#include "base/limits.h"
+#include <algorithm>
 
 #include "base/hash.h"
+#include "base/limits.h"
 
 namespace quorate {
 namespace {
@@ -87,6 +88,12 @@ std::vector<const Caller::Grant*> Caller::grants_in(Place place) const {
     }
   }
   return found;
+}
+
+bool Caller::keeps_grants_of(const Caller& earlier) const {
+  return this == &earlier || std::ranges::all_of(earlier.grants_, [this](const Grant& grant) {
+           return std::ranges::find(grants_, grant) != grants_.end();
+         });
 }
 
 bool Caller::administers() const {

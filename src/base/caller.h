@@ -74,6 +74,8 @@ class Caller {
   // True if the caller may manage the cluster itself: members, users, and everything else that
   // belongs to no single service.
   [[nodiscard]] bool administers() const;
+  // True if this caller still has each grant that the same user had in an earlier check.
+  [[nodiscard]] bool keeps_grants_of(const Caller& earlier) const;
 
  private:
   [[nodiscard]] bool suffices(uint8_t granted, uint8_t wanted, Place place) const;

@@ -1,5 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // The part of a Connection that authenticates and authorizes the sender of a request.
+#include <utility>
+
 #include "http/arguments.h"
 #include "http/connection.h"
 #include "http/credentials.h"
@@ -99,11 +101,61 @@ void Connection::enter_gate(const std::shared_ptr<LiveExchange>& exchange) {
   if (shared_->options.gate == nullptr) {
     enter_open(exchange);
   } else {
+    admitted_ = exchange;
+    recheck_at_ = exchange->begun() + listener::Gate::kRecheckInterval;
+    is_rechecking_ = false;
     admit(shared_, exchange);
   }
 }
 
-// A request that has been queued is admitted a second time, because its token may have been revoked
+// A stream, a long poll or a throttled read can last far longer than the rights of its client.
+void Connection::recheck_rights(Instant now) {
+  const std::shared_ptr<LiveExchange> exchange = admitted_.lock();
+  if (exchange == nullptr || exchange->request().caller == nullptr) {
+    return;
+  }
+  if (std::exchange(is_rechecking_, true)) {
+    return close();
+  }
+  recheck_at_ = now + listener::Gate::kRecheckTimeout;
+  shared_->options.gate->admit(*shown_in(exchange->request().header("Authorization").value()),
+                               /*peer=*/"",
+                               [self = self(), exchange](const Result<CallerRef>& checked) {
+                                 if (self->admitted_.lock() == exchange) {
+                                   self->end_recheck(*exchange, checked);
+                                 }
+                               });
+}
+
+void Connection::end_recheck(LiveExchange& exchange, const Result<CallerRef>& checked) {
+  is_rechecking_ = false;
+  recheck_at_ = shared_->now() + listener::Gate::kRecheckInterval;
+  // If this node cannot read the list of users right now, the client keeps its old rights.
+  const Code code = checked.status().code();
+  if (code == Code::kUnavailable || !(is(State::kHandling) || is(State::kStreaming))) {
+    return;
+  }
+  if (code == Code::kResourceExhausted) {
+    return close();  // the node was too busy to check the password
+  }
+  const Caller& earlier = *exchange.request().caller;
+  const CallerRef caller =
+      checked.ok() ? *checked
+                   : std::make_shared<const Caller>(earlier.name(), std::vector<Caller::Grant>());
+  if (is(State::kStreaming)) {
+    exchange.set_caller(caller);  // a stream checks the rights for its events itself
+  } else if (!caller->keeps_grants_of(earlier)) {
+    // A wait can be cancelled, but any other request may still take effect.
+    UniqueFunction<void()> cancel = std::exchange(gone_, nullptr);
+    exchange.send(error_response(Status(cancel ? Code::kUnavailable : Code::kUnknownOutcome,
+                                        "the user's rights have changed during the request")));
+    if (cancel) {
+      cancel();
+    }
+  }
+}
+
+// A request is admitted again after each wait in a queue, because its token may have been revoked
 // meanwhile. REQUIRES: the server exists.
 void Connection::admit(const std::weak_ptr<Server::Shared>& server,
                        const std::shared_ptr<LiveExchange>& exchange) {
@@ -140,12 +192,6 @@ void Connection::admit(const std::weak_ptr<Server::Shared>& server,
             return;
           }
         }
-        // Write a destructive request to the audit log before it runs. It may take effect even if
-        // this node never learns the outcome.
-        if (route.text.destroys) {
-          gate->note((*caller)->name(), exchange->request().peer,
-                     destruction_of(exchange->request()), "asked");
-        }
         handle(server, exchange);
       });
 }
@@ -166,6 +212,15 @@ void Connection::enter_open(const std::shared_ptr<LiveExchange>& exchange) {
         exchange, [server = std::weak_ptr(shared_), exchange] { handle(server, exchange); });
   } else {
     handle(shared_, exchange);
+  }
+}
+
+// A destructive request is written to the audit log before it runs, because it may take effect even
+// if this node never learns the outcome.
+void Connection::note_if_destructive(listener::Gate* gate, const LiveExchange& exchange) {
+  const Request& request = exchange.request();
+  if (request.caller != nullptr && exchange.route()->text.destroys) {
+    gate->note(request.caller->name(), request.peer, destruction_of(request), "asked");
   }
 }
 

@@ -1,5 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 // Tests of the limits on request bodies, before authentication and with concurrent senders.
+#include <climits>
+
+#include "http/encoding.h"
 #include "http/server_fixture_test.h"
 
 namespace quorate::http {
@@ -15,7 +18,7 @@ class TestGate final : public listener::Gate {
         "ann", std::vector<Caller::Grant>{{Caller::kEveryService, true, 0, "", rights::kAll}});
     if (credentials.secret == "late") {
       boost::asio::post(loop_, [known, done = std::move(done)]() mutable { done(known); });
-    } else if (credentials.secret == "right") {
+    } else if (credentials.secret == "right" && admissions_left-- > 0) {
       done(known);
     } else {
       done(Status(Code::kUnauthenticated, "wrong credentials"));
@@ -29,6 +32,7 @@ class TestGate final : public listener::Gate {
 
   std::string notes;
   Status changes;
+  int admissions_left = INT_MAX;  // after these, the token is revoked
 
  private:
   boost::asio::io_context& loop_;
@@ -76,6 +80,40 @@ TEST_F(HttpAdmission, who_is_known_sends_large_bodies) {
     hasty.send(head(90'000, "Authorization: " + who + "\r\n") + std::string(90'000, 'b'));
     EXPECT_EQ(count(hasty.read_all(), "b"), 90'000u) << who;
   }
+}
+
+class HttpRevocation : public HttpAdmission {
+ protected:
+  HttpRevocation() {
+    options_.gate = &gate_;
+    options_.body_bytes_max = 5'000'000;
+    router_.add({.method = Method::kPost, .pattern = "/wipe", .destroys = true},
+                [](const Request&, Responder responder) { responder.send({}); });
+  }
+  // Sends a body that takes several steps to decompress, and returns the status of the response.
+  std::string send_compressed() {
+    std::string packed;
+    EXPECT_TRUE(pack(Coding::kZstd, std::string(4'000'000, 'b'), packed));
+    Client client(start());
+    client.send(
+        "POST /wipe HTTP/1.1\r\nHost: a\r\nAuthorization: Bearer right\r\n"
+        "Content-Encoding: zstd\r\nContent-Length: " +
+        std::to_string(packed.size()) + "\r\n\r\n" + packed);
+    const std::string status = client.read_until("\r\n").substr(9, 3);
+    stop();
+    return status;
+  }
+};
+
+TEST_F(HttpRevocation, a_token_that_is_revoked_while_the_body_is_decompressed_is_refused) {
+  gate_.admissions_left = 2;
+  EXPECT_EQ(send_compressed(), "401");
+  EXPECT_EQ(gate_.notes, "POST /wipe 401\n");
+}
+
+TEST_F(HttpRevocation, a_request_that_is_admitted_several_times_is_audited_once) {
+  EXPECT_EQ(send_compressed(), "200");
+  EXPECT_EQ(gate_.notes, "POST /wipe asked\n");
 }
 
 TEST_F(HttpAdmission, an_administrator_reads_and_does_not_change_what_cannot_be_logged) {

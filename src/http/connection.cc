@@ -3,6 +3,7 @@
 #include "http/connection.h"
 
 #include <algorithm>
+#include <functional>
 #include <set>
 
 #include "base/assert.h"
@@ -25,9 +26,6 @@ constexpr size_t kInputBytesSmallBody = 8 * 1024;
 constexpr size_t kBodyBytesOfStrangers = 16 * 1024;
 // When the node shuts down, a client that has begun a request gets this long to finish its headers.
 constexpr Duration kRestOfHead = Duration::seconds(1);
-// The interval at which the rights of a streaming client are checked again. The rights may be
-// revoked while the stream is open.
-constexpr Duration kAdmitInterval = Duration::seconds(1);
 
 constexpr char kFull[] =
     "this node has no buffer space left for unfinished requests; try another node, or try later";
@@ -55,6 +53,15 @@ Status check_once_each(const Request& request) {
     }
   }
   return Status::success();
+}
+
+Response decoding_error(const Status& status) {
+  Response response = error_response(status);
+  if (status.code() == Code::kInvalidArgument) {
+    response.status = 415;
+    response.headers.emplace_back("Accept-Encoding", kCodingsTaken);
+  }
+  return response;
 }
 
 // Checks the header Quorate-Cluster. A client sends it to make sure that an address still leads to
@@ -224,6 +231,7 @@ bool Connection::is_large() const {
 void Connection::dispatch() {
   state_ = State::kHandling;
   set_deadline(Instant::never());  // the handler has timeouts of its own
+  admitted_.reset();
   auto exchange = std::make_shared<LiveExchange>(self(), parser_->release(), peer(),
                                                  take_input_share(), shared_->now());
   parser_.reset();
@@ -299,41 +307,29 @@ void Connection::route(const std::shared_ptr<LiveExchange>& exchange) {
   }
 }
 
-// This runs after authorization, so a compressed body is only decompressed for a client that may
-// make the request.
+// Runs the handler, unless the body must first be decompressed in further steps. Each of them may
+// wait in a queue for long, and so begins with a new admission. A handler thus always runs right
+// after the rights of its caller were checked, and no body is decompressed for a stranger.
 void Connection::handle(const std::weak_ptr<Server::Shared>& server,
                         const std::shared_ptr<LiveExchange>& exchange) {
-  if (const Status once = check_once_each(exchange->request()); !once.ok()) {
-    exchange->send(error_response(once));
-  } else if (const Status headers = exchange->resolve_headers(); !headers.ok()) {
-    exchange->send(error_response(headers));
-  } else {
-    handle_unpacked(server, exchange);
-  }
-}
-
-void Connection::handle_unpacked(const std::weak_ptr<Server::Shared>& server,
-                                 const std::shared_ptr<LiveExchange>& exchange) {
   const std::shared_ptr<Server::Shared> shared = server.lock();
   if (shared == nullptr) {
     return;
   }
-  const std::optional<Status> status = exchange->decode_body(shared->options.body_bytes_max);
-  if (!status.has_value()) {
-    shared->queue_work(Server::Shared::kLargeBodies,
-                       [server, exchange] { handle_unpacked(server, exchange); });
-    return;
-  }
-  if (status->ok()) {
+  const std::optional<Status> decoded = exchange->decode_body(shared->options.body_bytes_max);
+  if (!decoded.has_value()) {
+    const auto resume = exchange->request().caller != nullptr ? admit : handle;
+    shared->queue_work(Server::Shared::kLargeBodies, std::bind_front(resume, server, exchange));
+  } else if (!decoded->ok()) {
+    exchange->send(decoding_error(*decoded));
+  } else if (const Status once = check_once_each(exchange->request()); !once.ok()) {
+    exchange->send(error_response(once));
+  } else if (const Status headers = exchange->resolve_headers(); !headers.ok()) {
+    exchange->send(error_response(headers));
+  } else {
+    note_if_destructive(shared->options.gate, *exchange);
     shared->run_handler(exchange);
-    return;
   }
-  Response response = error_response(*status);
-  if (status->code() == Code::kInvalidArgument) {
-    response.status = 415;
-    response.headers.emplace_back("Accept-Encoding", kCodingsTaken);
-  }
-  exchange->send(std::move(response));
 }
 
 Connection::Room Connection::plan_room() {
@@ -356,11 +352,8 @@ void Connection::on_input_end() {
 }
 
 void Connection::check_time(Instant now) {
-  if (state_ == State::kStreaming && now >= admit_at_) {
-    admit_at_ = now + kAdmitInterval;
-    if (const std::shared_ptr<LiveExchange> exchange = streamed_.lock()) {
-      exchange->admit_again(*shared_->options.gate);
-    }
+  if ((state_ == State::kHandling || state_ == State::kStreaming) && now >= recheck_at_) {
+    recheck_rights(now);
   }
   if (is(State::kStreaming) && now >= ping_at_) {
     ping_at_ = now + shared_->options.stream_ping;

@@ -68,21 +68,22 @@ class Connection final : public listener::Connection {
   [[nodiscard]] bool is_large() const;
   void dispatch();
   void route(const std::shared_ptr<LiveExchange>& exchange);
-  // admit(), handle() and handle_unpacked() are static because a request (an exchange) may outlive
-  // its connection, and even the server.
+  // admit() and handle() are static because a request (an exchange) may outlive its connection, and
+  // even the server.
   static void admit(const std::weak_ptr<Server::Shared>& server,
                     const std::shared_ptr<LiveExchange>& exchange);
   static void handle(const std::weak_ptr<Server::Shared>& server,
                      const std::shared_ptr<LiveExchange>& exchange);
-  static void handle_unpacked(const std::weak_ptr<Server::Shared>& server,
-                              const std::shared_ptr<LiveExchange>& exchange);
 
   // These check the sender of a request, and are defined in admission.cc.
   [[nodiscard]] static bool is_of_another_site(const Request& request);
   void enter_gate(const std::shared_ptr<LiveExchange>& exchange);
   void enter_open(const std::shared_ptr<LiveExchange>& exchange);
   void admit_sender();
+  void recheck_rights(Instant now);
+  void end_recheck(LiveExchange& exchange, const Result<CallerRef>& checked);
   void turn_away(const Status& status);
+  static void note_if_destructive(listener::Gate* gate, const LiveExchange& exchange);
   void note(const LiveExchange& exchange, int status);
 
   void tell_gone();
@@ -105,8 +106,12 @@ class Connection final : public listener::Connection {
   bool stream_chunked_ = false;
   bool stream_keep_alive_ = false;
   bool stream_events_ = false;
-  std::weak_ptr<LiveExchange> streamed_;
-  Instant admit_at_ = Instant::never();  // when to check the rights of a stream's client again
+
+  // With access control: the last request that needed credentials, and when to check them again.
+  // While such a check is running, recheck_at_ is its deadline.
+  std::weak_ptr<LiveExchange> admitted_;
+  Instant recheck_at_ = Instant::never();
+  bool is_rechecking_ = false;
 };
 
 }  // namespace quorate::http

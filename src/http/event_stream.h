@@ -39,7 +39,7 @@ class EventStream : public Client {
   }
   // Returns the client's current rights. They are up to date because the connection rechecks the
   // credentials every second while it streams, and stores the result in the request's `caller`.
-  [[nodiscard]] Result<const Caller*> caller(Instant) override {
+  [[nodiscard]] Result<const Caller*> caller() override {
     return responder_.request().caller.get();
   }
   void on_end(const Status& status) override { end_with(status, ""); }

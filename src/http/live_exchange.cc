@@ -1,9 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "http/live_exchange.h"
 
-#include "base/assert.h"
 #include "base/limits.h"
-#include "http/credentials.h"
 #include "http/encoding.h"
 
 namespace quorate::http {
@@ -135,20 +133,6 @@ bool LiveExchange::is_long_work() const {
   constexpr size_t kLongBytes = 64 * 1024;
   return request_.body.size() >= kLongBytes ||
          (!request_.body.empty() && request_.header("Content-Encoding").has_value());
-}
-
-void LiveExchange::admit_again(listener::Gate& gate) {
-  const Result<listener::Credentials> credentials =
-      read_credentials(request_.header("Authorization").value_or(""));
-  ASSERT(credentials.ok() && request_.caller != nullptr);
-  gate.admit(*credentials, peer_, [self = shared_from_this()](Result<CallerRef> caller) {
-    if (caller.ok()) {
-      self->set_caller(*caller);
-    } else if (caller.status().code() == Code::kUnauthenticated) {
-      const std::string& name = self->request_.caller->name();
-      self->set_caller(std::make_shared<const Caller>(name, std::vector<Caller::Grant>()));
-    }
-  });
 }
 
 void LiveExchange::send(Response response) {

@@ -31,9 +31,6 @@ class LiveExchange final : public Exchange, public std::enable_shared_from_this<
   // unknown or the body does not match it.
   [[nodiscard]] std::optional<Status> decode_body(size_t bytes_max);
   void set_caller(CallerRef caller) { request_.caller = std::move(caller); }
-  // Authenticates the client of a long-running stream again, and updates the caller in the request.
-  // If the user was deleted, the new caller has no rights. REQUIRES: the request has a caller.
-  void admit_again(listener::Gate& gate);
   // True if handling the body may keep the loop busy for milliseconds.
   [[nodiscard]] bool is_long_work() const;
   [[nodiscard]] Router::Route* route() const { return route_; }

@@ -102,7 +102,8 @@ void Connection::answer(const LiveExchange& exchange, Response response) {
   count_output();  // update the budget before other connections check it
   if (response.timed_out_group.has_value() && !exchange.is_blocking() &&
       shared_->options.on_timeout) {
-    shared_->options.on_timeout(*response.timed_out_group, exchange.begun(), exchange.request());
+    shared_->options.on_timeout(*response.timed_out_group, exchange.begun(), exchange.route()->text,
+                                exchange.request().caller.get());
   }
   shared_->count(exchange.route(), response.status, shared_->now() - exchange.begun());
   note(exchange, response.status);
@@ -135,8 +136,6 @@ bool Connection::begin_stream(LiveExchange& exchange, Response response,
   stream_chunked_ = !exchange.old_version();
   stream_keep_alive_ = stream_chunked_ && exchange.keep_alive() && !shared_->is_draining();
   stream_events_ = response.content_type == "text/event-stream";
-  streamed_ = exchange.weak_from_this();
-  admit_at_ = exchange.request().caller == nullptr ? Instant::never() : shared_->now();
   const std::string first = std::move(response.body);
   response.body.clear();
   name_cluster(exchange.request(), shared_->options, response);

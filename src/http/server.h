@@ -64,8 +64,9 @@ struct ServerOptions {
   // Returns the identity of the cluster, or an empty text while this node does not know it.
   std::function<std::string()> identity = [] { return std::string(); };
   // Called for a response with a timed_out_group, unless the request has waited on purpose. May be
-  // empty.
-  std::function<void(GroupId group, Instant begun, const Request& request)> on_timeout = {};
+  // empty. `caller` is null if access control is off.
+  std::function<void(GroupId group, Instant begun, const RouteText& route, const Caller* caller)>
+      on_timeout = {};
 };
 
 class Server {

@@ -23,7 +23,7 @@ class Notes final : public Watches::Sink {
     wake = std::move(callback);
     return announces_room;
   }
-  [[nodiscard]] Result<const Caller*> caller(Instant) override { return identity; }
+  [[nodiscard]] Result<const Caller*> caller() override { return identity; }
   void on_start() override { positions = Sink::positions(); }
   void on_change(GroupId, const Change& change) override {
     std::string text(change.key);

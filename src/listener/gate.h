@@ -11,6 +11,7 @@
 #include "base/caller.h"
 #include "base/function.h"
 #include "base/status.h"
+#include "base/time.h"
 
 namespace quorate::listener {
 
@@ -28,6 +29,13 @@ struct Credentials {
 class Gate {
  public:
   using Admitted = UniqueFunction<void(Result<CallerRef>)>;
+  // How often the credentials of an open connection are checked again, because the user may have
+  // been changed or deleted. A recheck passes no peer, since it is not password guessing.
+  static constexpr Duration kRecheckInterval = Duration::seconds(1);
+  // The connection is closed if a recheck takes longer. Otherwise a client could keep its old
+  // rights by filling the queue of password checks.
+  static constexpr Duration kRecheckTimeout = Duration::seconds(3);
+
   virtual ~Gate() = default;
 
   // Checks the credentials, and calls `done` with the Caller, or with kUnauthenticated if they are

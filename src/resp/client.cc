@@ -205,7 +205,7 @@ Table::Entry* Client::find(Arguments arguments, std::string& error) {
 // connection retries a waiting command only when a pending reply completes. If no reply is pending,
 // this function adds an empty dummy reply that completes after the check, to trigger the retry.
 bool Client::must_wait_for_rights() {
-  scope_.recheck(connection_.used_at());
+  scope_.recheck();
   if (scope_.is_checking() && connection_.in_flight() == 0) {
     scope_.when_current(
         [this, ticket = connection_.begin(nullptr)] { connection_.finish(ticket, [](Reply&) {}); });
@@ -235,19 +235,28 @@ bool Client::must_wait_for_pause(const Row& row) {
   return true;
 }
 
+std::string Client::rights_error(const Table::Entry& entry) const {
+  const uint32_t flags = entry.row->flags;
+  if (context_.gate == nullptr || (flags & kNoAuth) != 0) {
+    return {};
+  }
+  if (scope_.is_anonymous()) {
+    return "NOAUTH Authentication required.";
+  }
+  if ((flags & kAdmin) != 0 && !caller()->administers()) {
+    return "NOPERM only administrators of the cluster may use this command";
+  }
+  if ((flags & kDangerous) != 0 && !scope_.may(rights::kDangerous, "")) {
+    return "NOPERM this user has no permissions to run the '" + entry.name + "' command";
+  }
+  return {};
+}
+
 // Returns the error text if this client may not send the command, otherwise an empty string.
 std::string Client::admission_error(const Table::Entry& entry, Arguments arguments) {
   const Row& row = *entry.row;
-  if (context_.gate != nullptr && (row.flags & kNoAuth) == 0) {
-    if (scope_.is_anonymous()) {
-      return "NOAUTH Authentication required.";
-    }
-    if ((row.flags & kAdmin) != 0 && !caller()->administers()) {
-      return "NOPERM only administrators of the cluster may use this command";
-    }
-    if ((row.flags & kDangerous) != 0 && !scope_.may(rights::kDangerous, "")) {
-      return "NOPERM this user has no permissions to run the '" + entry.name + "' command";
-    }
+  if (std::string error = rights_error(entry); !error.empty()) {
+    return error;
   }
   if (is_in_push_mode() && (row.flags & kInPushMode) == 0) {
     return "ERR Can't execute '" + entry.name + "': only " +
@@ -698,6 +707,16 @@ void Client::reset() {
   attributes.read_only = attributes.no_evict = attributes.no_touch = false;
   connection_.set_protocol(2);
   connection_.mute(false);
+}
+
+// The services check a caller's rights only when its wait begins, and a wait can last for days.
+void Client::on_sweep() {
+  if (give_up_) {
+    scope_.recheck();
+  }
+  if (give_up_ && scope_.revocations() != revocations_before_wait_) {
+    std::exchange(give_up_, nullptr)();
+  }
 }
 
 void Client::on_gone() {

@@ -63,6 +63,7 @@ class Client final : public Session {
   [[nodiscard]] Taken take_command(Arguments arguments) override;
   [[nodiscard]] bool send_gathered() override;
   void on_gone() override;
+  void on_sweep() override;
   void on_error(std::string_view command, std::string_view text) override;
   [[nodiscard]] bool is_waiting() const override { return give_up_ || is_blocked(); }
 
@@ -126,8 +127,11 @@ class Client final : public Session {
 
   // ---- commands that wait, possibly for long ----------------------------------------------------
   // Marks the current command as waiting, such as for a lock. `give_up` is called if the client
-  // disconnects, and must finish the command's ticket.
-  void begin_wait(UniqueFunction<void()> give_up) { give_up_ = std::move(give_up); }
+  // disconnects or loses a grant, and must finish the command's ticket.
+  void begin_wait(UniqueFunction<void()> give_up) {
+    give_up_ = std::move(give_up);
+    revocations_before_wait_ = scope_.revocations();
+  }
   void end_wait() { give_up_ = nullptr; }
   [[nodiscard]] bool is_blocked() const { return blocked_ != nullptr && blocked_->is_blocked(); }
   // Ends the wait of a blocking command such as BLPOP. The client gets `error`, or the reply for a
@@ -135,6 +139,9 @@ class Client final : public Session {
   void unblock(std::string_view error) { blocked_->unblock(error); }
 
   // ---- for handlers that send data commands -----------------------------------------------------
+  // Returns the error text if the user may not use this command with any keys, otherwise an empty
+  // string.
+  [[nodiscard]] std::string rights_error(const Table::Entry& entry) const;
   // Returns the error text if the client may not run the command now, otherwise an empty string.
   [[nodiscard]] std::string command_error(const redis::Command& command, Arguments arguments);
   // These set `route` to the Raft group that owns the command's keys, or the given key. Several
@@ -209,7 +216,8 @@ class Client final : public Session {
   std::shared_ptr<BlockedPop> blocked_;  // null unless a blocking command is in flight
   PopHistory pops_;
   UniqueFunction<void()> give_up_;  // ends the waiting command if the client disconnects
-  bool is_gone_ = false;            // the client has disconnected, so no command may wait
+  uint64_t revocations_before_wait_ = 0;
+  bool is_gone_ = false;  // the client has disconnected, so no command may wait
 
   Order order_ = Order::kExclusive;  // the kind of the commands in flight
   // The hash slots for which a kConcurrent write is in flight to a leader on another node. Later

@@ -13,7 +13,8 @@ namespace {
 
 constexpr size_t kSlowWordsMax = 32;
 constexpr size_t kSlowWordBytesMax = 128;
-// A MONITOR client is disconnected if its unread output exceeds this size.
+// If the unread output of all MONITOR clients exceeds this size, those with at least an average
+// share are disconnected. The node's own limit would only apply after a whole transaction.
 constexpr size_t kMonitorOutputBytesMax = 32 * 1024 * 1024;
 // Escaping takes time on the event loop, so a line of MONITOR is cut off at this size.
 constexpr size_t kMonitorLineBytesMax = 64 * 1024;
@@ -142,13 +143,20 @@ void Monitors::feed(Client& sender, const Table::Entry& entry, Arguments argumen
     return;
   }
   std::string line;
+  size_t unread_bytes = 0;
   for (const auto& [id, monitor] : clients_) {
-    Scope& scope = monitor->scope();
-    Connection& connection = monitor->connection();
-    scope.recheck(sender.connection().used_at());
-    if (!may_inspect(scope) || connection.output_bytes() > kMonitorOutputBytesMax) {
-      // Close the connection later, because closing it removes it from the map that this loop
-      // iterates.
+    unread_bytes += monitor->connection().output_bytes();
+  }
+  const size_t share_bytes =
+      unread_bytes > kMonitorOutputBytesMax ? unread_bytes / clients_.size() : SIZE_MAX;
+  for (auto at = clients_.begin(); at != clients_.end();) {
+    Client& monitor = *(at++)->second;
+    Scope& scope = monitor.scope();
+    Connection& connection = monitor.connection();
+    scope.recheck();
+    if (!may_inspect(scope) || connection.output_bytes() >= share_bytes) {
+      remove(monitor);
+      // Close the connection later, because it may be the sender's.
       sender.context().timer.defer([owner = connection.shared_from_this()] { owner->close(); });
     } else if (!scope.is_checking() && scope.keyspace() == sender.keyspace() &&
                (scope.administers() || is_within_keyspace(entry))) {
@@ -183,7 +191,6 @@ void ClientPause::set(Duration time, bool holds_reads) {
         connection != nullptr && !connection->is_closed()) {
       Client& client = client_of(*connection);
       client.end_wait();
-      client.scope().recheck(backend_.clock.now());  // the user may have changed during the pause
       connection->finish(ticket, [](Reply&) {});
     }
   }

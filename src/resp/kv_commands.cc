@@ -691,10 +691,10 @@ class WatchSink final : public kv::Watches::Sink {
     connection->notify_on_progress(std::move(wake));
     return true;
   }
-  [[nodiscard]] Result<const Caller*> caller(Instant now) override {
+  [[nodiscard]] Result<const Caller*> caller() override {
     const std::shared_ptr<Connection> connection = open_connection();
     if (connection != nullptr) {
-      client_of(*connection).scope().recheck(now);
+      client_of(*connection).scope().recheck();
     }
     if (connection == nullptr || client_of(*connection).scope().is_anonymous()) {
       return Status(Code::kUnauthenticated, "Authentication required.");

@@ -132,7 +132,7 @@ void Pipeline::begin_batch() {
 // batch is sent later. If the rights were revoked, the connection is closed, as Redis does when a
 // user is deleted.
 bool Pipeline::confirm_rights() {
-  scope_.recheck(backend_.clock.now());
+  scope_.recheck();
   if (scope_.is_checking()) {
     state_ = State::kPaused;
     scope_.when_current([this] { send_later({}); });

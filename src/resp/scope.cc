@@ -8,7 +8,9 @@
 namespace quorate::resp {
 namespace {
 
-constexpr Duration kRecheckInterval = Duration::seconds(1);
+using listener::Gate;
+
+constexpr Duration kResolveInterval = Duration::seconds(1);
 
 // Returns the identity of a client that has not logged in: a Caller without grants. A null pointer
 // cannot be used for this, because null stands for a caller with all rights.
@@ -75,39 +77,55 @@ void Scope::enter_home(const listener::Credentials& credentials, const CallerRef
   use(home.empty() ? std::string(kv::kDefaultKeyspace) : home, std::move(on_entered));
 }
 
-void Scope::recheck(Instant now) {
-  if (caller_ == nullptr || is_anonymous() || is_checking() ||
-      now < checked_at_ + kRecheckInterval) {
+void Scope::recheck() {
+  if (caller_ == nullptr || is_anonymous() || is_checking()) {
+    return;
+  }
+  // Connection::used_at() would not do: it stands still while buffered commands wait behind a
+  // BLPOP.
+  const Instant now = backend_.clock.now();
+  if (now < checked_at_ + Gate::kRecheckInterval) {
     return;
   }
   checked_at_ = now;
   state_ = State::kChecking;
-  // Check the stored credentials again, to pick up changed rights. Pass no peer address, so that
-  // the limit on login attempts per address does not apply: this is not password guessing.
   backend_.gate->admit(
       credentials_, /*peer=*/"",
       [this, login = logins_, owner = connection_.shared_from_this()](Result<CallerRef> admitted) {
         state_ = State::kCurrent;
         checked_at_ = backend_.clock.now();  // otherwise a slow check would be repeated at once
-        // Apply the result, unless the client has logged in again meanwhile. If this node cannot
-        // read the list of users right now (kUnavailable), the client keeps its old rights.
-        if (login == logins_ && admitted.status().code() != Code::kUnavailable) {
-          set_caller(admitted.ok() ? *admitted : nullptr);
-        }
-        // The node was too busy to check the password, which may well be right. Close the
-        // connection, because connection pools log in again after a disconnection, but not after
-        // NOAUTH.
-        if (login == logins_ && admitted.status().code() == Code::kResourceExhausted) {
-          backend_.timer.defer([owner] { owner->close(); });
+        if (login == logins_) {              // otherwise the client has logged in again meanwhile
+          end_recheck(admitted);
         }
         for (UniqueFunction<void()>& then : std::exchange(waiting_for_check_, {})) {
           then();
         }
       });
+  if (is_checking()) {
+    backend_.run_after(Gate::kRecheckTimeout, [this, now, owner = connection_.weak_from_this()] {
+      if (const auto connection = owner.lock(); connection && is_checking() && checked_at_ == now) {
+        connection->close();
+      }
+    });
+  }
+}
+
+void Scope::end_recheck(const Result<CallerRef>& admitted) {
+  // If this node cannot read the list of users right now, the client keeps its old rights.
+  if (admitted.status().code() == Code::kUnavailable) {
+    return;
+  }
+  revocations_ += admitted.ok() && (*admitted)->keeps_grants_of(*caller_) ? 0 : 1;
+  set_caller(admitted.ok() ? *admitted : nullptr);
+  // The node was too busy to check the password, which may well be right. Close the connection,
+  // because connection pools log in again after a disconnection, but not after NOAUTH.
+  if (admitted.status().code() == Code::kResourceExhausted) {
+    backend_.timer.defer([owner = connection_.shared_from_this()] { owner->close(); });
+  }
 }
 
 void Scope::when_current(UniqueFunction<void()> then) {
-  recheck(backend_.clock.now());
+  recheck();
   if (is_checking()) {
     waiting_for_check_.push_back(std::move(then));
   } else {
@@ -168,7 +186,7 @@ std::string Scope::keyspace_name() const {
 
 void Scope::resolve_again() {
   const Instant now = connection_.used_at();
-  if (now < resolved_at_ + kRecheckInterval) {
+  if (now < resolved_at_ + kResolveInterval) {
     return;
   }
   resolved_at_ = now;

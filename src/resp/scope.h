@@ -40,13 +40,16 @@ class Scope {
   // REQUIRES: access control is on.
   void log_in(const listener::Credentials& credentials, Done done);
   // Checks the credentials again if the last check is more than a second old. The check may be
-  // asynchronous, for example if the password has changed. is_checking() is true while it runs.
-  void recheck(Instant now);
+  // asynchronous, for example if the password has changed. is_checking() is true while it runs, and
+  // the connection is closed if it runs for too long.
+  void recheck();
   // Calls `then` as soon as the rights are up to date, which is usually at once.
   void when_current(UniqueFunction<void()> then);
   [[nodiscard]] bool is_checking() const { return state_ == State::kChecking; }
   // The time of the last login or recheck. The user's rights only change when this time changes.
   [[nodiscard]] Instant checked_at() const { return checked_at_; }
+  // Counts the rechecks that have found the user deleted, or one of its grants removed.
+  [[nodiscard]] uint64_t revocations() const { return revocations_; }
   // Returns the logged-in user with its rights, or null if access control is off.
   [[nodiscard]] const Caller* caller() const { return caller_.get(); }
   // True if access control is on, and the client has not logged in or its user was deleted.
@@ -84,6 +87,7 @@ class Scope {
   enum class State : uint8_t { kCurrent, kChecking };
 
   void enter_home(const listener::Credentials& credentials, const CallerRef& caller, Done done);
+  void end_recheck(const Result<CallerRef>& admitted);
   void set_caller(CallerRef caller);
   void resolve_again();
 
@@ -97,6 +101,7 @@ class Scope {
   Instant checked_at_;
   // Counts logins and resets, so that recheck() can discard a result for an earlier login.
   uint64_t logins_ = 0;
+  uint64_t revocations_ = 0;
   std::vector<UniqueFunction<void()>> waiting_for_check_;
 
   std::string keyspace_name_;  // empty for the default keyspace

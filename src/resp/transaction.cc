@@ -118,13 +118,17 @@ struct Exec {
 std::string plan_exec(const Exec& exec, Batch& batch, Route& route) {
   Client& client = exec.client;
   for (const Transaction::Queued& queued : exec.contents->commands) {
+    std::string error = client.rights_error(*queued.entry);
+    if (error.empty() && queued.is_in_machine) {
+      error = client.command_error(*queued.entry->command, queued.arguments);
+    }
+    if (!error.empty()) {
+      return "EXECABORT Transaction discarded because of: " + error;
+    }
     if (!queued.is_in_machine) {
       continue;
     }
     const redis::Command& command = *queued.entry->command;
-    if (const std::string error = client.command_error(command, queued.arguments); !error.empty()) {
-      return "EXECABORT Transaction discarded because of: " + error;
-    }
     if (!client.add_route(command, queued.arguments, route)) {
       return kCrossSlot;
     }

@@ -420,13 +420,13 @@ Status Assembly::open_http() {
   }
   options.gate = gate_.get();
   options.identity = [this] { return admin_->identity(); };
-  options.on_timeout = [this](GroupId group, Instant begun, const http::Request& request) {
-    const auto is_under = [&](std::string_view path) { return request.target.starts_with(path); };
+  options.on_timeout = [this](GroupId group, Instant begun, const http::RouteText& route,
+                              const Caller* caller) {
+    const auto is_under = [&](std::string_view path) { return route.pattern.starts_with(path); };
     const resp::Subject subject = is_under("/v1/kv") || is_under("/v1/keyspaces")
                                       ? resp::Subject::kKeys
                                   : is_under("/v1/caches") ? resp::Subject::kCache
                                                            : resp::Subject::kService;
-    const Caller* const caller = request.caller.get();
     node_->requests().note_timeout(
         group, {begun, !is_under("/v1/") || !resp::is_timeout_conclusive(caller, subject),
                 user_hash_of(caller)});

@@ -241,7 +241,7 @@ bool WatchLoop::may_send(Watch& watch) {
   if (watch.phase_ != Watch::Phase::kRunning) {
     return false;
   }
-  const Result<const Caller*> caller = watch.client_->caller(now_);
+  const Result<const Caller*> caller = watch.client_->caller();
   const Status status = caller.ok() ? watch.permit(*caller) : caller.status();
   if (!status.ok()) {
     end(watch, status);

@@ -53,7 +53,7 @@ class WatchClient {
   // The WatchLoop then retries after a pause.
   [[nodiscard]] virtual bool notify_on_room(UniqueFunction<void()> /*wake*/) { return false; }
   // Returns the current identity of the client. A null Caller has all rights.
-  [[nodiscard]] virtual Result<const Caller*> caller(Instant /*now*/) {
+  [[nodiscard]] virtual Result<const Caller*> caller() {
     return static_cast<const Caller*>(nullptr);
   }
   // Returns true while a large event is only partly written to the connection. The unwritten rest

@@ -285,7 +285,10 @@ void Connection::on_input_end() {
 }
 
 void Connection::check_time(Instant now) {
-  if (is_writing()) {
+  if (in_flight() > 0) {
+    session_->on_sweep();
+  }
+  if (is_writing() || is_closed()) {
     return;
   }
   if (in_flight() > 0) {

@@ -30,6 +30,8 @@ class Session {
   // Called, possibly several times, when no more commands will be read: the client has
   // disconnected, or the server stops. Commands that wait for an event must end now.
   virtual void on_gone() {}
+  // Called about once a second while commands are in flight.
+  virtual void on_sweep() {}
   // Called for every error reply. `command` is the name of the failed command, or empty if the
   // reply is not counted in any command's statistics (CallStats). `text` begins with the error
   // code.

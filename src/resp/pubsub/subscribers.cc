@@ -433,7 +433,7 @@ void Subscribers::check_members() {
       continue;
     }
     Scope& scope = subscriber->scope();
-    scope.recheck(backend_.clock.now());
+    scope.recheck();
     const auto is_allowed = [&](const std::string& topic) { return may_subscribe(scope, topic); };
     if (scope.is_anonymous() || scope.keyspace() != subscriber->keyspace() ||
         !std::ranges::all_of(subscriber->topics(), is_allowed)) {

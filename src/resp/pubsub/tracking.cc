@@ -244,7 +244,7 @@ void Tracking::tick() {
   has_timer_ = !trackers_.empty() || starting_ > 0;
   if (has_timer_) {
     for (const auto& [id, tracker] : trackers_) {
-      tracker.scope().recheck(backend_.clock.now());
+      tracker.scope().recheck();
     }
     backend_.run_after(kTrackingTick, [this] { tick(); });
     return;

@@ -109,7 +109,11 @@ class RunStream : public std::enable_shared_from_this<RunStream> {
          .mode = {.consistency = state::Consistency::kEventual, .bound = {}},
          .until = parts_.clock.now() + kWait},
         [self = shared_from_this()](const Result<task::EventPage>& page, const state::Origin&) {
-          self->handle_page(page);
+          // The client may have lost its rights during the wait.
+          const Status permitted =
+              verb::permit(self->responder_.request().caller.get(), task::State::kService,
+                           task::Events{self->run_, self->pool_});
+          self->handle_page(permitted.ok() ? page : Result<task::EventPage>(permitted));
         });
   }
 

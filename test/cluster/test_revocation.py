@@ -1,0 +1,144 @@
+# SPDX-License-Identifier: Apache-2.0
+"""A client that loses its rights can use them for a few seconds at most, however it makes the node
+hold on to its requests."""
+import contextlib
+import socket
+import time
+
+import httpx
+import pytest
+import redis
+
+from cluster import Cluster
+from redis_random import encoded
+from test_dangerous import ROOT, secured
+
+PASSWORD = "a long password"
+BASIC = httpx.BasicAuth("ann", PASSWORD)._auth_header
+WRITER = [{"rights": ["read", "write"]}]
+ADMIN = [{"rights": ["read", "write", "admin"]}]
+ELSEWHERE = [{"rights": ["read", "write"], "prefix": "elsewhere/"}]
+# Longer than the interval of the rechecks, plus that of the sweep which starts them.
+A_FEW_SECONDS = 3
+
+
+@pytest.fixture
+def node(directory, tmp_path, keep):
+    with Cluster(directory, count=1, settings=secured(tmp_path)) as cluster:
+        cluster.nodes[1].start()
+        cluster.wait(lambda: "" if cluster.nodes[1].ready() else "the node is not ready")
+        yield cluster.nodes[1]
+        keep(cluster)
+
+
+@pytest.fixture
+def stack():
+    with contextlib.ExitStack() as made:
+        yield made
+
+
+def set_grants(node, grants):
+    """Deletes the user if `grants` is None. Otherwise the password gets a new salt, so that the
+    node must check it again."""
+    body = None if grants is None else {"password": PASSWORD, "grants": grants}
+    httpx.request("DELETE" if grants is None else "PUT",
+                  f"http://127.0.0.1:{node.http}/access/users/ann", json=body, timeout=30,
+                  headers={"Authorization": f"Bearer {ROOT}"}).raise_for_status()
+
+
+def send_resp(stack, node, *commands):
+    link = stack.enter_context(socket.create_connection(("127.0.0.1", node.resp), 30))
+    link.sendall(encoded([[b"auth", b"ann", PASSWORD.encode()]]))
+    assert link.recv(5, socket.MSG_WAITALL) == b"+OK\r\n"
+    link.sendall(encoded([command.encode().split() for command in commands]))
+    return link
+
+
+def send_http(stack, node, line, body=""):
+    link = stack.enter_context(socket.create_connection(("127.0.0.1", node.http), 30))
+    link.sendall(f"{line} HTTP/1.1\r\nHost: localhost\r\nAuthorization: {BASIC}\r\n"
+                 f"Connection: close\r\nContent-Length: {len(body)}\r\n\r\n{body}".encode())
+    return link
+
+
+def rest_of(link, last=b"the connection is closed"):
+    received = b""
+    with contextlib.suppress(ConnectionError):
+        while last not in received and (more := link.recv(65_536)):
+            received += more
+    return received
+
+
+@pytest.mark.parametrize("grants", [None, ELSEWHERE], ids=["deleted", "restricted"])
+def test_commands_behind_a_blocking_one_run_with_the_current_rights(node, stack, grants):
+    root = redis.Redis(port=node.resp, password=ROOT)
+    root.set("key", "secret")
+    set_grants(node, ADMIN)
+    link = send_resp(stack, node, f"blpop none {A_FEW_SECONDS + 2}", "multi", "get key",
+                     "set key changed", "exec", "acl setuser mallory on >password-of-mallory ~*",
+                     "get key", "quit")
+    set_grants(node, grants)
+    replies = rest_of(link)
+    assert b"secret" not in replies and root.get("key") == b"secret"
+    assert "mallory" not in root.acl_users()
+    assert replies.startswith(b"*-1\r\n") and replies.endswith(b"+OK\r\n")
+
+
+def test_exec_checks_administrative_commands_again(node, stack):
+    set_grants(node, ADMIN)
+    link = send_resp(stack, node, "multi", "config resetstat")
+    assert rest_of(link, b"+QUEUED\r\n") == b"+OK\r\n+QUEUED\r\n"
+    set_grants(node, WRITER)
+    time.sleep(A_FEW_SECONDS)
+    link.sendall(b"exec\r\n")
+    assert rest_of(link, b"\n").startswith(b"-EXECABORT Transaction discarded because of: NOPERM")
+
+
+@pytest.mark.parametrize("grants", [None, ELSEWHERE, WRITER + ELSEWHERE],
+                         ids=["deleted", "restricted", "extended"])
+def test_a_wait_ends_if_its_user_loses_a_grant(node, stack, grants):
+    root = redis.Redis(port=node.resp, password=ROOT)
+    for name in "a", "b":
+        assert root.execute_command("lock.acquire", name, "exclusive", "holder")
+        root.execute_command("cache.load", "default", name, "lease", 60_000)
+    set_grants(node, WRITER)
+    waits = [send_resp(stack, node, command, "quit") for command in (
+        "queue.consume a wait 60000", "lock.acquire a exclusive one wait 60000",
+        "cache.load default a wait 60000")]
+    waits += [send_http(stack, node, *request) for request in (
+        ("POST /v1/queues/b/consume", '{"wait":"60s"}'), ("GET /queue/consume/c?wait=60s",),
+        ("POST /v1/locks/b/acquire", '{"owner":"two","wait":"60s"}'),
+        ("POST /v1/caches/default/load", '{"key":"b","wait":"60s"}'))]
+    time.sleep(1)
+    set_grants(node, grants)
+    time.sleep(A_FEW_SECONDS)
+    for name in "a", "b", "c":
+        root.execute_command("queue.produce", name, "secret")
+    for name in "a", "b":
+        root.execute_command("lock.release", name, "holder")
+        root.execute_command("cache.put", "default", name, "secret")
+    for response in map(rest_of, waits):
+        if grants == WRITER + ELSEWHERE:
+            assert b"secret" in response or b'"token":' in response or response.startswith(b":")
+        else:
+            assert response.startswith((b"-UNAVAILABLE", b"HTTP/1.1 503")), response
+
+
+def test_a_flood_of_logins_does_not_keep_the_streams_of_a_deleted_user_open(node, stack):
+    root = redis.Redis(port=node.resp, password=ROOT)
+    set_grants(node, WRITER)
+    streams = [send_resp(stack, node, "subscribe channel"),
+               send_http(stack, node, "GET /v1/kv:watch?prefix=key")]
+    assert rest_of(streams[0], b":1\r\n") and rest_of(streams[1], b'"ready"')
+    logins = [stack.enter_context(socket.create_connection(("127.0.0.1", node.resp)))
+              for _ in range(400)]
+    for number, link in enumerate(logins[1:]):
+        link.sendall(f"auth user-{number} guess\r\n".encode())
+    set_grants(node, None)
+    # The rechecks have the same credentials as this login, so they wait for its result.
+    logins[0].sendall(encoded([[b"auth", b"ann", PASSWORD.encode()]]))
+    time.sleep(2 * A_FEW_SECONDS)
+    root.publish("channel", "secret")
+    root.set("key", "secret")
+    for stream in streams:
+        assert b"secret" not in rest_of(stream, b"secret")
