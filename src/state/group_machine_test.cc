@@ -212,12 +212,12 @@ TEST(group_machine, an_image_is_of_one_moment_over_all_parts) {
 // The node's event loop is blocked while it writes one piece.
 TEST(group_machine, many_new_keys_do_not_make_one_piece_of_an_image_long) {
   Group group;
-  for (int count = 1; count <= 9; ++count) {
+  for (int count = 1; count <= 99; ++count) {
     group.word("old");
   }
   const std::unique_ptr<SnapshotSource> source = group.machine.freeze();
-  for (int count = 10; count < 20'000; ++count) {
-    group.word("new");  // its key is between "1" and "9"
+  for (int count = 100; count < 25'000; ++count) {
+    group.word("new");  // most keys lie between old ones with the same first digit
   }
   std::string image;
   size_t pieces = 1;

@@ -46,7 +46,8 @@ class Table::Source final : public SnapshotSource {
     }
     Cursor aside = freeze.aside->first();
     for (size_t steps = 0; steps < kStepsMax && out.size() < end; ++steps) {
-      if (!is_old(live) && !aside.valid()) {
+      skip_new_keys(live);
+      if (!live.valid() && !aside.valid()) {
         finish(out);
         break;
       }
@@ -57,15 +58,18 @@ class Table::Source final : public SnapshotSource {
   }
 
  private:
-  [[nodiscard]] bool is_old(const Cursor& live) const {
-    return live.valid() && live.key() <= table_.freeze_->last_key;
+  void skip_new_keys(Cursor& live) const {
+    while (live.valid() && !table_.freeze_->may_contain(live.key())) {
+      const auto next_byte = static_cast<char>(live.key().front() + 1);
+      live = next_byte == 0 ? Cursor() : table_.at_or_after({&next_byte, 1});
+    }
   }
 
   // Writes one key to the snapshot. If the key has changed since freeze(), its old state is read
   // from `aside`.
   void step(Cursor& live, Cursor& aside, std::string& out) {
     Freeze& freeze = *table_.freeze_;
-    const bool from_aside = aside.valid() && (!is_old(live) || aside.key() <= live.key());
+    const bool from_aside = aside.valid() && (!live.valid() || aside.key() <= live.key());
     const std::string_view key = from_aside ? aside.key() : live.key();
     if (!from_aside) {
       write(key, live.record(), out);
@@ -235,7 +239,7 @@ bool Table::erase(std::string_view key) {
 // Copy-on-write for a snapshot in progress: saves a key's old record before its first change,
 // unless the snapshot has already passed that key. REQUIRES: freeze_ is set.
 void Table::keep_old(const Place& place) {
-  if ((freeze_->has_cursor && place.key_ <= freeze_->cursor) || place.key_ > freeze_->last_key ||
+  if ((freeze_->has_cursor && place.key_ <= freeze_->cursor) || !freeze_->may_contain(place.key_) ||
       MUTANT(snapshot_misses_changed_entry)) {
     return;
   }
@@ -278,10 +282,12 @@ size_t Table::used_bytes() const {
 std::unique_ptr<SnapshotSource> Table::freeze(std::string header) {
   ASSERT(freeze_ == nullptr, "a snapshot of this table is already in progress");
   freeze_ = std::make_unique<Freeze>();
-  freeze_->aside = std::make_unique<Table>();
+  freeze_->aside = std::make_unique<Table>(unhashed_);
   freeze_->count = size();
   freeze_->digest = digest_;
-  freeze_->last_key = size() == 0 ? std::string_view() : last().key();
+  for (Cursor at = last(); at.valid() && !at.key().empty(); at = before(at.key().substr(0, 1))) {
+    freeze_->last_keys[static_cast<uint8_t>(at.key().front())] = at.key();
+  }
   return std::make_unique<Source>(*this, std::move(header));
 }
 

@@ -13,13 +13,15 @@
 //   1. digest() is the sum over all entries of a hash of key and record; 0 for an empty table.
 //   2. A snapshot holds the entries in ascending key order, so equal tables give equal snapshots.
 //   3. If a key changes before a snapshot in progress reaches it, the side table has the key's old
-//      state (its record, or "absent"). Keys above the snapshot's largest key are exempt, so
-//      appending to a queue adds nothing to the side table.
+//      state (its record, or "absent"). Keys above the snapshot's largest key with the same first
+//      byte are exempt, so appending to a queue or filling a new set adds nothing to the side
+//      table.
 //
 // Snapshot format (the "image"): the state machine's own header, if any; per entry (key length + 1)
 // varint, record length varint, key, record; at the end 0 varint, the count varint, the digest u64.
 #pragma once
 
+#include <array>
 #include <cstdint>
 #include <deque>
 #include <memory>
@@ -260,10 +262,16 @@ class Table {
   // if a key changes before the snapshot has reached it, `aside` saves its old state: the byte 1
   // followed by the old record, or the byte 0 if the key did not exist.
   struct Freeze {
+    // Returns false if the key is certainly newer than the snapshot.
+    [[nodiscard]] bool may_contain(std::string_view key) const {
+      return key.empty() || key <= last_keys[static_cast<uint8_t>(key.front())];
+    }
+
     std::string cursor;  // last key that was written
     bool has_cursor = false;
-    // The largest key at the time of freeze(). Larger keys are not in the snapshot.
-    std::string last_key;
+    // For each first byte, the largest key at the time of freeze(). The first byte usually says
+    // what kind of record it is, and several kinds grow at their end.
+    std::array<std::string, 256> last_keys;
     std::unique_ptr<Table> aside;
     uint64_t count = 0;
     uint64_t digest = 0;

@@ -427,7 +427,7 @@ TEST(table, a_freeze_may_be_dropped_half_way_and_begun_again) {
 
 TEST(table, many_new_keys_do_not_make_one_piece_long) {
   Table table;
-  table.put("zz", "last");
+  table.put("kz", "last");
   const std::unique_ptr<SnapshotSource> source = table.freeze();
   for (int number = 0; number < 20'000; ++number) {
     table.put("k" + std::to_string(number), "new");
@@ -440,21 +440,25 @@ TEST(table, many_new_keys_do_not_make_one_piece_long) {
   EXPECT_GE(pieces, 10u);
 }
 
-TEST(table, keys_behind_all_others_take_no_more_memory_while_an_image_is_written) {
+TEST(table, keys_behind_all_of_their_kind_take_no_more_memory_while_an_image_is_written) {
   Table frozen;
   Table other;
-  frozen.put("key 1", "record");
-  other.put("key 1", "record");
+  for (const char* const key : {"", "a", "key 1", "z", "\xff"}) {
+    frozen.put(key, "record");
+    other.put(key, "record");
+  }
   const std::unique_ptr<SnapshotSource> source = frozen.freeze();
   for (int key = 2'000; key < 9'000; ++key) {
-    frozen.put("key " + std::to_string(key), "record");
-    other.put("key " + std::to_string(key), "record");
+    for (const char* const kind : {"between ", "key ", "\xff"}) {
+      frozen.put(kind + std::to_string(key), "record");
+      other.put(kind + std::to_string(key), "record");
+    }
   }
   EXPECT_EQ(frozen.memory_bytes(), other.memory_bytes());
   Table restored;
   Prng prng(testing::seed(1));
   ASSERT_TRUE(restore(restored, image_of(*source, 100), prng).ok());
-  EXPECT_EQ(restored.size(), 1u);
+  EXPECT_EQ(restored.size(), 5u);
 }
 
 TEST(table, a_damaged_image_is_refused_and_leaves_nothing) {
