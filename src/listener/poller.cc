@@ -125,6 +125,25 @@ void Poller::serve() {
 
 void Poller::again(Token token) { batch().again.push_back(token); }
 
+void Poller::again_slowly(Token token) {
+  if (slow_.empty()) {
+    post_slow_call();
+  }
+  slow_.push_back(token);
+}
+
+void Poller::post_slow_call() {
+  asio::post(loop_, [self = shared_from_this()] {
+    if (Watched* const watched = self->find(self->slow_.front())) {
+      watched->on_ready(0);
+    }
+    self->slow_.pop_front();
+    if (!self->slow_.empty()) {
+      self->post_slow_call();
+    }
+  });
+}
+
 void Poller::later(Stream::Done done, const IoError& error, size_t size) {
   batch().ended.push_back({std::move(done), error, size});
 }
@@ -169,6 +188,8 @@ namespace asio = boost::asio;
 using asio::ip::tcp;
 
 constexpr size_t kPiecesPerCall = 16;
+// A read into a larger buffer belongs to an upload, and its callback may copy megabytes.
+constexpr size_t kSmallReadBytesMax = 16 * 1024;
 
 IoError error_of(int number) { return {number, boost::system::system_category()}; }
 
@@ -218,6 +239,7 @@ class PlainStream final : public Stream, private Poller::Watched {
 
  private:
   void on_ready(uint32_t events) override;
+  void schedule_read();
   void receive();
   void send();
   [[nodiscard]] ssize_t send_some();
@@ -230,6 +252,7 @@ class PlainStream final : public Stream, private Poller::Watched {
   Poller::Token token_ = Poller::kNone;
   bool readable_ = false;  // there may be something to read
   bool hung_up_ = false;   // the peer has closed, so epoll will report no further event
+  bool awaits_slow_call_ = false;
 
   Done reading_;
   asio::mutable_buffer into_;
@@ -248,7 +271,15 @@ void PlainStream::read_some(asio::mutable_buffer into, Done done) {
   into_ = into;
   reading_ = std::move(done);
   if (readable_) {
+    schedule_read();
+  }
+}
+
+void PlainStream::schedule_read() {
+  if (into_.size() <= kSmallReadBytesMax) {
     poller_->again(token_);
+  } else if (!std::exchange(awaits_slow_call_, true)) {
+    poller_->again_slowly(token_);
   }
 }
 
@@ -261,9 +292,14 @@ void PlainStream::on_ready(uint32_t events) {
   if (writing_ && (events & (EPOLLOUT | EPOLLHUP | EPOLLERR)) != 0) {
     send();
   }
-  if (reading_ && readable_) {
-    receive();
+  awaits_slow_call_ = awaits_slow_call_ && events != 0;
+  if (!reading_ || !readable_) {
+    return;
   }
+  if (events != 0 && into_.size() > kSmallReadBytesMax) {
+    return schedule_read();
+  }
+  receive();
 }
 
 void PlainStream::receive() {

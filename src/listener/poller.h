@@ -20,6 +20,7 @@
 #include <array>
 #include <boost/asio/io_context.hpp>
 #include <cstdint>
+#include <deque>
 #include <memory>
 #include <vector>
 
@@ -51,6 +52,9 @@ class Poller : public std::enable_shared_from_this<Poller> {
   void remove(Token token, int descriptor);
   // Schedules a call of on_ready() with no events, unless the object is removed before then.
   void again(Token token);
+  // Like again(), for a call that may take milliseconds. Only one of them runs per callback of the
+  // event loop, so that hundreds of uploads do not delay the small requests of other clients.
+  void again_slowly(Token token);
   // Schedules the completion callback of a read or write. It never runs inside this call.
   void later(Stream::Done done, const IoError& error, size_t size);
 
@@ -87,6 +91,7 @@ class Poller : public std::enable_shared_from_this<Poller> {
   [[nodiscard]] Batch& batch();
   void post(std::unique_ptr<Batch> batch);
   void run(std::unique_ptr<Batch> batch);
+  void post_slow_call();
   [[nodiscard]] Watched* find(Token token) const;
 
   boost::asio::io_context& loop_;
@@ -97,6 +102,7 @@ class Poller : public std::enable_shared_from_this<Poller> {
   size_t events_count_ = 0;
   size_t events_done_ = 0;
   Batch* batch_ = nullptr;  // posted, but not yet run
+  std::deque<Token> slow_;  // from again_slowly(); a handler is posted unless this is empty
 };
 
 }  // namespace quorate::listener
