@@ -38,6 +38,18 @@ class Heavy : public ::testing::Test {
   uint32_t user_ = 0;
 };
 
+TEST_F(Heavy, a_command_waits_if_comparing_its_keys_would_take_long) {
+  const auto keys = [](size_t count, uint64_t key) {
+    return TouchedKeys{.lines = std::vector(count, coherence::LineId(key))};
+  };
+  for (int count = 0; count < 10; ++count) {
+    commands_.add({.group = GroupId(1), .touched = keys(10'000, 1), .work = 8 * kMebibyte});
+  }
+  EXPECT_FALSE(commands_.holds(GroupId(1), keys(10, 2)));
+  EXPECT_TRUE(commands_.holds(GroupId(1), keys(100, 2)));
+  EXPECT_FALSE(commands_.holds(GroupId(2), keys(100, 2)));
+}
+
 TEST_F(Heavy, large_commands_go_one_after_the_other_with_pauses) {
   add("a", 8 * kMebibyte, 1);
   add("b", 8 * kMebibyte, 2);

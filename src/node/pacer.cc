@@ -227,8 +227,16 @@ void Pacer::arm() {
 // ---- HeavyCommands ------------------------------------------------------------------------------
 
 bool HeavyCommands::holds(GroupId group, const TouchedKeys& touched) const {
+  // Comparing two commands with many keys takes quadratic time. Waiting is always safe, so the
+  // search gives up after about a millisecond.
+  constexpr uint64_t kComparisonsMax = 4'000'000;
+  uint64_t comparisons = 0;
   return std::any_of(waiting_.begin(), waiting_.end(), [&](const Command& command) {
-    return command.group == group && share_a_line(command.touched, touched);
+    if (command.group != group) {
+      return false;
+    }
+    comparisons += command.touched.lines.size() * touched.lines.size();
+    return comparisons > kComparisonsMax || share_a_line(command.touched, touched);
   });
 }
 

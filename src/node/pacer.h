@@ -89,7 +89,7 @@ class HeavyCommands {
   };
 
   [[nodiscard]] bool is_idle() const { return waiting_.empty(); }
-  // True if a waiting command may change one of these keys.
+  // True if a waiting command may change one of these keys, or if there are too many to compare.
   [[nodiscard]] bool holds(GroupId group, const TouchedKeys& touched) const;
   // Queues the command until advance() releases it, or rejects it if the queue is full. Users take
   // turns, and the commands of one user keep their order.

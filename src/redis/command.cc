@@ -236,6 +236,9 @@ void add_counted_keys(Arguments arguments, size_t at, uint8_t rights, KeyUses& u
   int64_t count = 0;
   if (at < arguments.size() && state::parse_whole(arguments[at], count) && count > 0 &&
       static_cast<uint64_t>(count) < arguments.size() - at) {
+    if (uses.size() <= 1) {
+      uses.reserve(arguments.size());  // as in Command::add_keys()
+    }
     for (const std::string_view key : arguments.subspan(at + 1, static_cast<size_t>(count))) {
       uses.push_back({key, rights});
     }

@@ -157,6 +157,16 @@ def measure(node, probe, request, preparation=()):
     return loop_seconds(node) - seconds_before, blocked, most_resident(node) - bytes_before
 
 
+def send_and_wait(node, requests):
+    """Sends each request on a connection of its own. Returns the first byte of each reply."""
+    with contextlib.ExitStack() as stack:
+        links = []
+        for request in requests:
+            links.append(stack.enter_context(socket.create_connection(("127.0.0.1", node.resp))))
+            links[-1].sendall(request)
+        return [link.recv(1) for link in links]
+
+
 def run_attacks(cluster, share, timed):
     node = cluster.start().running()[0]
     probe = Connection(node.resp)
@@ -334,27 +344,49 @@ def test_wildcards_in_subscribed_patterns_cost_a_publisher_no_more_than_letters(
 
 
 @pytest.mark.soak
+def test_a_snapshot_in_progress_does_not_slow_down_a_large_write(single):
+    """The SADD starts the snapshot. The keys of database 1 are stored after all sets."""
+    preparation = [[b"select", b"1"], [b"set", b"key", b"v"], [b"select", b"0"],
+                   [b"sadd", b"set", *(b"m%d" % number for number in range(900_000))]]
+    request = Attack(b"zdiffstore new 1 set".split(), "multi").request()
+    node = single.start().running()[0]
+    probe = Connection(node.resp)
+    with probe.socket:
+        seconds = measure(node, probe, request, preparation)[0]
+        seconds_without = measure(node, probe, request)[0]
+    print(f"\n{seconds:.2f} s during a snapshot, {seconds_without:.2f} s afterwards")
+    assert IS_SANITIZED or seconds < min(SECONDS_MAX, 1.6 * seconds_without)
+
+
+@pytest.mark.soak
+def test_throttled_commands_with_many_keys_do_not_block_the_loop(single):
+    """A command that is too small to be throttled must wait if it shares a key with one that is."""
+    def delete(first, count):
+        return encoded([[b"del", *(b"%d" % number for number in range(first, first + count))]])
+
+    requests = [delete(0, 900_000)] * 4 + [delete(10**6, 95_000)] * 2
+    node = single.start().running()[0]
+    probe = Connection(node.resp)
+    with probe.socket, concurrent.futures.ThreadPoolExecutor() as pool:
+        client = pool.submit(send_and_wait, node, requests)
+        blocked = longest_block(node, probe, client.done, 10_000)
+    assert set(client.result()) == {b":"}
+    print(f"\nblocked for {blocked:.3f} s")
+    assert IS_SANITIZED or blocked < BLOCKED_SECONDS_MAX
+
+
+@pytest.mark.soak
 def test_reordering_the_commands_behind_a_slow_script_does_not_block_the_loop(single):
     """The leader copies the waiting commands when it lets writes overtake scripts."""
     write = encoded([[b"set", b"key", b"v" * 1_000_000]])  # a larger one would be paced
     requests = [encoded([script(b"while true do end")])] * 3
     requests += [*[write] * 10, encoded([script(b"return redis.call('incr', 'scripts')")])] * 120
     node = single.start().running()[0]
-
-    def send_and_wait():
-        with contextlib.ExitStack() as stack:
-            links = []
-            for request in requests:
-                link = stack.enter_context(socket.create_connection(("127.0.0.1", node.resp)))
-                link.sendall(request)
-                links.append(link)
-            return [link.recv(1) for link in links]
-
     files_max = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
     resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
     probe = Connection(node.resp)
     with probe.socket, concurrent.futures.ThreadPoolExecutor() as pool:
-        client = pool.submit(send_and_wait)
+        client = pool.submit(send_and_wait, node, requests)
         blocked = longest_block(node, probe, client.done, 10_000)
     # The endless scripts take 15 s in all, so a write can only succeed if it overtakes one.
     assert b"+" in client.result()

@@ -33,9 +33,9 @@ class TouchedKeys {
         }
       }
     }
-    for (const redis::KeyUse& use : uses) {
-      if ((use.rights & rights::kWrite) != 0 && redis::key_error(use.key).empty()) {
-        add(run.keyspace, use.key);
+    for (auto use = uses.begin(); use != uses.end() && !out_.everything; ++use) {
+      if ((use->rights & rights::kWrite) != 0 && redis::key_error(use->key).empty()) {
+        add(run.keyspace, use->key);
       }
     }
   }
@@ -72,7 +72,13 @@ class TouchedKeys {
 
  private:
   void add(kv::KeyspaceId keyspace, std::string_view key) {
-    out_.lines.push_back(line_of(keyspace, key));
+    // Listing up to a million keys would block the event loop for too long.
+    constexpr size_t kLinesMax = 100'000;
+    if (out_.lines.size() < kLinesMax) {
+      out_.lines.push_back(line_of(keyspace, key));
+    } else {
+      out_.everything = true;
+    }
   }
 
   TouchedLines& out_;

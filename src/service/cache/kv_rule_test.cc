@@ -45,6 +45,17 @@ std::string touched_by(const kv::Request& request) {
   return touched_by(kv::Command(kv::Operations(request).run()));
 }
 
+TEST(kv_rule, a_command_with_very_many_keys_touches_everything) {
+  for (const size_t keys : {100'000u, 100'001u}) {
+    std::vector<std::string_view> words(1 + keys, "a");
+    words.front() = "DEL";
+    std::string commands;
+    redis::append_command(words, commands);
+    EXPECT_EQ(touched_by(kv::Run{.keyspace = kSpace, .commands = commands}),
+              keys == 100'000 ? "a" : "everything");
+  }
+}
+
 TEST(kv_rule, names_every_key_that_a_command_may_change) {
   const kv::Put put{.keyspace = kSpace, .key = "a", .value = "1"};
   EXPECT_EQ(touched_by(put), "a");
