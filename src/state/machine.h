@@ -80,6 +80,30 @@ class Yielder {
   [[nodiscard]] virtual bool maybe_yield() = 0;
 };
 
+// Counts the work of a command that is usually short and cannot be aborted, and yields once that
+// work gets long. A machine with such commands declares kMayYield (registry.h).
+class YieldCounter {
+ public:
+  // Called at the start of a command, and with null at its end.
+  void reset(Yielder* yielder) {
+    yielder_ = yielder;
+    steps_ = 0;
+  }
+  // A step is about 100 ns. Heartbeats and snapshots may read the machine during this call.
+  void add(uint64_t steps) {
+    if ((steps_ += steps) >= kStepsPerYield && yielder_ != nullptr) {
+      steps_ = 0;
+      (void)yielder_->maybe_yield();
+    }
+  }
+
+ private:
+  static constexpr uint64_t kStepsPerYield = 8'192;
+
+  Yielder* yielder_ = nullptr;
+  uint64_t steps_ = 0;
+};
+
 // Says how a command must be executed.
 enum class Effort : uint8_t {
   kShort,  // runs without a pause, and stays within kCommandWorkMax

@@ -171,7 +171,8 @@ class HostedMachine final : public Hosted {
     if constexpr (Speculating<M>) {
       return M::effort_of(command);
     }
-    return Effort::kShort;
+    return requires { M::kMayYield; }
+    ? Effort::kLong : Effort::kShort;
   }
   void begin_speculation() override {
     if constexpr (Speculating<M>) {
