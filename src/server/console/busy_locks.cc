@@ -62,24 +62,21 @@ class LockReader {
 
   // Returns the names with the most waiters first, followed by other locks in name order.
   [[nodiscard]] std::vector<std::string> names(const std::string& prefix, uint64_t limit) const {
-    std::vector<lock::Ticket> tickets;
-    state_.tickets_after(lock::Ticket(), tickets);
-    tickets.resize(std::min(tickets.size(), kWaitsMax));
     std::map<std::string, uint64_t> waits;
-    for (const lock::Ticket ticket : tickets) {
-      lock::WaitEdges edges;
-      if (!state_.edges_of(ticket, edges) || edges.who.domain != domain_) {
-        continue;
+    size_t seen = 0;
+    for (const auto& [ticket, owner] : state_.waiting()) {
+      if (++seen > kWaitsMax) {
+        break;
       }
-      for (const lock::WaitEdges::Item& item : edges.items) {
-        waits[std::string(item.name)] += item.name.starts_with(prefix) ? 1 : 0;
+      for (const lock::WaitItem& item : owner->wait.items) {
+        if (owner->domain == domain_ && item.lock->name.starts_with(prefix)) {
+          ++waits[std::string(item.lock->name)];
+        }
       }
     }
     std::vector<std::pair<uint64_t, std::string>> busiest;
     for (const auto& [name, count] : waits) {
-      if (count != 0) {
-        busiest.emplace_back(count, name);
-      }
+      busiest.emplace_back(count, name);
     }
     std::stable_sort(busiest.begin(), busiest.end(),
                      [](const auto& left, const auto& right) { return left.first > right.first; });
@@ -137,8 +134,7 @@ class LockReader {
     http::write_bytes("owner", holder.owner, json);
     json.field("mode", lock::name_of(holder.mode)).field("count", holder.count);
     json.field("token", holder.token.value()).field("since_ms", holder.since.millis());
-    const lock::Answer answer = state_.query(lock::OwnerOf{.who = {domain_, holder.owner}}, now_);
-    if (const auto* const owner = std::get_if<lock::OwnerDetails>(&answer)) {
+    if (const lock::Owner* const owner = state_.find_owner({domain_, holder.owner})) {
       // This is the full length of the lease. The remaining time is unknown here, because the
       // owners' heartbeats are not part of the replicated state.
       json.field("lease_ms", owner->lease.millis());

@@ -67,6 +67,8 @@ struct Lock {
   // True while the lock is in State::touched_, the list of locks whose waiters the current command
   // may have unblocked. The flag keeps it from being added twice.
   bool is_touched = false;
+  // For a semaphore, the last deadlock search that has listed all its holders (see Owner::seen_in).
+  mutable uint64_t listed_in = 0;
 };
 
 struct WaitItem {

@@ -3,6 +3,7 @@
 
 #include <algorithm>
 #include <deque>
+#include <span>
 #include <tuple>
 #include <utility>
 
@@ -71,42 +72,61 @@ std::set<std::string> Knot::nearest(const std::set<std::string>& names, size_t m
   return nearest;
 }
 
-bool Knot::is_served(const KnotWait& wait, const std::set<std::string>& stuck) {
-  return std::all_of(wait.items.begin(), wait.items.end(), [&](const KnotWait::Item& item) {
-    uint64_t kept = 0;
-    for (const KnotWait::Blocker& blocker : item.blockers) {
-      if (stuck.contains(blocker.owner)) {
-        if (blocker.count == 0) {
-          return false;
-        }
-        kept += blocker.count;
+// Finds the deadlocked owners by elimination. Starts with the set of all waiting owners, and
+// removes those that can make progress. Each removal only visits the requests that it affects.
+std::set<std::string> Knot::stuck() const {
+  // One requested lock, and what the owners that are still stuck withhold from it.
+  struct Request {
+    std::string_view owner;
+    const KnotWait::Item* item;
+    size_t blockers = 0;
+    uint64_t permits = 0;
+    [[nodiscard]] bool is_served() const {
+      return blockers == 0 && permits + item->permits <= item->limit;
+    }
+  };
+  struct Client {
+    size_t unserved = 0;
+    std::vector<std::pair<Request*, uint64_t>> blocks = {};  // with the permits that it holds
+  };
+  std::map<std::string_view, Client> waiters;
+  std::deque<Request> requests;
+  for (const auto& [key, wait] : waits_) {
+    waiters.try_emplace(key.first);
+    for (const KnotWait::Item& item : wait.items) {
+      requests.push_back({key.first, &item});
+    }
+  }
+  for (Request& request : requests) {
+    for (const KnotWait::Blocker& blocker : request.item->blockers) {
+      if (const auto found = waiters.find(blocker.owner); found != waiters.end()) {
+        found->second.blocks.emplace_back(&request, blocker.count);
+        request.blockers += blocker.count == 0 ? 1 : 0;
+        request.permits += blocker.count;
       }
     }
-    return kept + item.permits <= item.limit;
-  });
-}
-
-// Finds the deadlocked owners by elimination. Starts with the set of all waiting owners, and
-// removes owners that can make progress until the set no longer changes.
-std::set<std::string> Knot::stuck() const {
-  std::map<std::string_view, size_t> left;  // per owner: how many of its waits are still blocked
-  std::set<std::string> stuck;
-  for (const auto& [key, wait] : waits_) {
-    ++left[key.first];
-    stuck.insert(key.first);
+    waiters.at(request.owner).unserved += request.is_served() ? 0 : 1;
   }
-  std::set<Key> served;
-  for (bool moved = true; moved;) {
-    moved = false;
-    for (const auto& [key, wait] : waits_) {
-      if (served.contains(key) || !is_served(wait, stuck)) {
-        continue;
+  std::vector<const Client*> free;
+  for (const auto& [name, waiter] : waiters) {
+    if (waiter.unserved == 0) {
+      free.push_back(&waiter);
+    }
+  }
+  for (size_t at = 0; at < free.size(); ++at) {
+    for (const auto& [request, count] : free[at]->blocks) {
+      const bool was_served = request->is_served();
+      request->blockers -= count == 0 ? 1 : 0;
+      request->permits -= count;
+      if (!was_served && request->is_served() && --waiters.at(request->owner).unserved == 0) {
+        free.push_back(&waiters.at(request->owner));
       }
-      served.insert(key);
-      moved = true;
-      if (--left[key.first] == 0) {
-        stuck.erase(key.first);
-      }
+    }
+  }
+  std::set<std::string> stuck;
+  for (const auto& [name, waiter] : waiters) {
+    if (waiter.unserved != 0) {
+      stuck.emplace_hint(stuck.end(), name);
     }
   }
   return stuck;
@@ -206,6 +226,13 @@ constexpr size_t kAskedMax = limits::kLockGraphOwnersMax - kOriginsMax;
 // The maximum number of query rounds between two polls. If this node leads all groups, queries
 // complete synchronously, and following a long chain of waiters would block the event loop.
 constexpr size_t kRoundsAtOnce = 4;
+// Finding a cycle and recomputing the stuck owners visits all edges. After this many edges in
+// total, a search leaves its other origins to the next one, so that it does not block the event
+// loop.
+constexpr size_t kResolvedEdgesMax = 100'000;
+// The pause before the next search, for each edge of the last one. It is about twice the time that
+// an edge costs, so that searches of a huge graph leave most of the event loop to other work.
+constexpr Duration kRestPerEdge = Duration::micros(2);
 // The minimum interval between calls of Detector::poll(). The timeouts of a deadlock search are
 // checked only there, so this is also their resolution.
 constexpr Duration kDetectorStep = Duration::millis(5);
@@ -295,7 +322,7 @@ void Detector::poll(Instant now) {
       continue;
     }
     watch(group, *state, now);
-    if (search_ == nullptr) {
+    if (search_ == nullptr && now >= rests_until_) {
       pick(group, *state, now, *search);
     }
   }
@@ -323,8 +350,8 @@ void Detector::watch(GroupId group, const State& state, Instant now) {
 
 void Detector::pick(GroupId group, const State& state, Instant now, Search& search) {
   Watched& watched = watched_.at(group);
-  for (const Ticket ticket : std::exchange(watched.again, {})) {
-    watched.young.emplace_front(now, ticket);
+  for (; !watched.again.empty(); watched.again.pop_back()) {
+    watched.young.emplace_front(now, watched.again.back());
   }
   for (auto* const line : {&watched.young, &watched.old}) {
     while (!line->empty() && line->front().first <= now && search.origins.size() < kOriginsMax &&
@@ -358,6 +385,8 @@ void Detector::begin(std::unique_ptr<Search> search) {
 // for. If there are no new blockers, the search confirms a suspected deadlock, or ends.
 void Detector::follow() {
   Search& search = *search_;
+  // A small search needs no more rest than the usual time between two polls.
+  rests_until_ = now_ + kRestPerEdge * static_cast<int64_t>(search.first.edges()) - kDetectorStep;
   std::set<std::string> names = search.first.blockers();
   std::erase_if(names, [&](const std::string& name) { return search.asked.contains(name); });
   const size_t room = search.is_late ? 0 : kAskedMax - search.asked.size();
@@ -519,15 +548,22 @@ void Detector::resolve() {
   Knot knot = search->first.both(search->second);
   std::set<std::string> stuck = knot.stuck();
   const uint64_t found = counts_.found;
-  for (const Begun& origin : search->origins) {
+  size_t work = 0;
+  std::span<const Begun> left = search->origins;
+  std::vector<Begun> unconfirmed;
+  for (; !left.empty() && work <= kResolvedEdgesMax; left = left.subspan(1)) {
+    const Begun& origin = left.front();
     const uint64_t found_before = counts_.found;
-    std::vector<Knot::Link> cycle = knot.cycle_through(origin.owner, stuck);
-    while (!cycle.empty()) {
+    while (stuck.contains(origin.owner) && work <= kResolvedEdgesMax) {
+      work += knot.edges();
+      const std::vector<Knot::Link> cycle = knot.cycle_through(origin.owner, stuck);
+      if (cycle.empty()) {
+        break;
+      }
       refuse(cycle, origin);
       const KnotWait victim = victim_of(cycle);
       knot.remove(victim);
       stuck = knot.stuck();
-      cycle = knot.cycle_through(origin.owner, stuck);
     }
     // A search reads the wait-for graph twice: to find deadlocks, and to confirm them. Search again
     // at once if the owner looked deadlocked, but no cycle through the owner was confirmed. The
@@ -535,8 +571,12 @@ void Detector::resolve() {
     // other owners. An incomplete search (`is_cut`) is not repeated, because the repetition would
     // be incomplete too.
     if (!search->is_cut && counts_.found == found_before && seemed.contains(origin.owner)) {
-      search_again(origin);
+      unconfirmed.push_back(origin);
     }
+  }
+  // If origins are left, the others must not go ahead of them again. They are rechecked later.
+  for (const Begun& origin : left.empty() ? std::span<const Begun>(unconfirmed) : left) {
+    search_again(origin);
   }
   counts_.unconfirmed += counts_.found == found ? 1 : 0;
 }

@@ -127,7 +127,6 @@ class Knot {
   // Returns the edges from `owner` to the owners in `stuck` that block it.
   [[nodiscard]] std::vector<std::pair<std::string_view, Link>> links_of(
       std::string_view owner, const std::set<std::string>& stuck) const;
-  [[nodiscard]] static bool is_served(const KnotWait& wait, const std::set<std::string>& stuck);
 
   std::map<Key, KnotWait> waits_;
   size_t edges_ = 0;
@@ -265,6 +264,7 @@ class Detector final : public Companion, private AppliedListener {
   std::map<GroupId, Pace> paces_;
   std::unique_ptr<Search> search_;
   uint64_t last_search_ = 0;
+  Instant rests_until_ = {};  // no search begins before this time
   size_t questions_ = 0;      // queries in flight
   bool has_changes_ = false;  // a wait has begun or ended since the last poll
   Counts counts_;

@@ -15,6 +15,9 @@
 namespace quorate::service::lock {
 namespace {
 
+// The cost of storing or erasing the record of a hold or an owner, for the YieldCounter.
+constexpr uint64_t kRecordSteps = 16;
+
 Status not_free() { return Status(Reason::kLockNotFree); }
 Status not_held() { return Status(Code::kNotFound, "this owner does not hold the lock"); }
 
@@ -26,7 +29,9 @@ Status deadlock(const std::vector<const Owner*>& cycle) {
   std::vector<CycleStep> steps;
   for (size_t at = 0; at < cycle.size(); ++at) {
     const Owner& blocker = *cycle[(at + 1) % cycle.size()];
-    steps.push_back({cycle[at]->name, WaitGraph::lock_between(*cycle[at], blocker).name, {}});
+    const bool is_shown = at < kShownCycleMax;
+    steps.push_back(
+        {cycle[at]->name, is_shown ? WaitGraph::lock_between(*cycle[at], blocker).name : "", {}});
   }
   return Status(Code::kDeadlock, text_of(steps));
 }
@@ -54,8 +59,10 @@ bool is_free_for_new(const Lock& lock, const Acquire::Item& item) {
 
 Answer State::apply(const Command& command, const ApplyContext& context) {
   numbers_.last_token = std::max(numbers_.last_token, Token(context.token_floor));
+  yields_.reset(context.yielder);
   Answer answer = std::visit([&](const auto& fields) { return run(fields, context); }, command);
   grant_waiters(context.at);
+  yields_.reset(nullptr);
   return answer;
 }
 
@@ -444,6 +451,7 @@ Answer State::run(const Break& command, const ApplyContext& context) {
     ++owner->broken;
     save(*owner);
     close_if_idle(*owner, context.at);
+    yields_.add(2 * kRecordSteps);
   }
   numbers_.broken += holders.size();
   return Broken{holders.size()};
@@ -461,6 +469,7 @@ Answer State::run(const ExpireDue& command, const ApplyContext& context) {
     const size_t held = holds_;
     expire_first(context.at, heard, expired);
     done += held - std::min(held, holds_);  // released locks count towards the limit
+    yields_.add(kRecordSteps);
   }
   return expired;
 }
@@ -674,6 +683,7 @@ void State::grant_waiters(Stamp at) {
     if (!lock.is_touched) {
       drop_if_unused(lock);
     }
+    yields_.add(2);
   }
   touched_.clear();
 }
@@ -684,6 +694,7 @@ void State::grant_waiters(Lock& lock, Stamp at) {
     Owner& owner = *place->second.owner;
     const bool is_shared = place->second.mode == Mode::kShared;
     ++place;  // advance first: ending the wait erases the entry
+    yields_.add(kRecordSteps * owner.wait.items.size());
     if (owner.wait.deadline <= at) {
       end_wait(owner, WaitState::kTimedOut, at);
       continue;
@@ -1173,7 +1184,9 @@ bool State::edges_of(Ticket ticket, WaitEdges& edges) const {
   if (found == waiting_.end()) {
     return false;
   }
-  edges = edges_of(*found->second);
+  const Owner& owner = *found->second;
+  const bool fits = WaitGraph::semaphore_holders_of(owner) < limits::kLockGraphEdgesMax;
+  edges = fits ? edges_of(owner) : WaitEdges{{owner.domain, owner.name}, ticket, owner.wait.since};
   return true;
 }
 
@@ -1185,8 +1198,11 @@ Answer State::answer(const Edges& query) const {
   for (const std::string_view name : query.owners) {
     const auto [begin, end] = waiting_names_.equal_range(name);
     for (auto at = begin; at != end; ++at) {
-      WaitEdges wait = edges_of(*at->second);
-      if (edges + wait.size() > limits::kLockGraphEdgesMax) {
+      // Thousands of waits may list the same holders, so check their number before building a list.
+      const bool may_fit =
+          edges + WaitGraph::semaphore_holders_of(*at->second) < limits::kLockGraphEdgesMax;
+      WaitEdges wait = may_fit ? edges_of(*at->second) : WaitEdges();
+      if (!may_fit || edges + wait.size() > limits::kLockGraphEdgesMax) {
         graph.cut = true;
         continue;
       }

@@ -48,6 +48,7 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   static constexpr ServiceId kService = ServiceId::kLock;
   static constexpr ServiceName kName = {"lock", "locks", "Locks", "run a command under a lock"};
   static constexpr bool kScopesLiveTogether = true;  // all locks of a domain are in one group
+  static constexpr bool kMayYield = true;            // one release can grant thousands of requests
   using Api = lock::Api;
   using Companion = lock::Detector;
   using Stats = lock::Stats;
@@ -70,13 +71,18 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   // Describes the most recent deadlock, for diagnostics. It is not replicated.
   [[nodiscard]] const std::string& last_deadlock() const { return last_deadlock_; }
 
+  // For the console: returns the owner, or null if it does not exist.
+  [[nodiscard]] const Owner* find_owner(const OwnerRef& who) const;
+  // For the console: the owners that are waiting, with the oldest wait first.
+  [[nodiscard]] const std::map<Ticket, Owner*>& waiting() const { return waiting_; }
+
   // ---- for the deadlock detector (detector.h)
   [[nodiscard]] bool has_waits() const { return !waiting_.empty(); }
   // Appends to `tickets` the id (ticket) of each pending wait whose id is larger than `ticket`, in
   // ascending order.
   void tickets_after(Ticket ticket, std::vector<Ticket>& tickets) const;
-  // Fills `edges` with the owners that block the wait with this ticket. Returns false if the wait
-  // has ended.
+  // Fills `edges` with the owners that block the wait with this ticket, or with none if they are
+  // too many for a search. Returns false if the wait has ended.
   [[nodiscard]] bool edges_of(Ticket ticket, WaitEdges& edges) const;
 
   [[nodiscard]] Stamp next_due() const { return due_.next(); }
@@ -143,7 +149,6 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
 
   // Owners and their leases.
   [[nodiscard]] Owner* find_owner(const OwnerRef& who);
-  [[nodiscard]] const Owner* find_owner(const OwnerRef& who) const;
   Owner& open_owner(const OwnerRef& who, Duration lease, Stamp at);
   void close_owner(Owner& owner, Stamp at);
   static void lengthen(Owner& owner, Duration lease);
@@ -223,7 +228,8 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   // if the lock does not exist yet.
   std::vector<Lock*> asked_;
   std::string record_;  // scratch buffer for encoding
-  mutable WaitGraph graph_;
+  mutable state::YieldCounter yields_;
+  mutable WaitGraph graph_{yields_};
 };
 
 static_assert(Machine<State>);

@@ -12,7 +12,6 @@ namespace quorate::service::lock {
 namespace {
 
 constexpr size_t kShownNameBytesMax = 64;
-constexpr size_t kShownCycleMax = 16;
 
 // Appends a name to a deadlock message. The name is made printable and truncated.
 void append_name(std::string_view name, std::string& text) {
@@ -70,13 +69,17 @@ const Owner* queued_before(const Lock& lock, const QueueKey& key) {
   return at == lock.queue.begin() ? nullptr : std::prev(at)->second.owner;
 }
 
+void add_predecessor(const Lock& lock, const Owner& owner, Blockers& blockers) {
+  if (const Owner* const before = queued_before(lock, owner.wait.key())) {
+    blockers.push_back(before);
+  }
+}
+
 // Adds the owners that block a request for semaphore permits. The requester blocks itself if its
 // held and requested permits together exceed the limit, because such a request can never succeed.
 void add_for_permits(const WaitItem& item, const Owner& owner, Blockers& blockers) {
   const Lock& lock = *item.lock;
-  if (const Owner* const before = queued_before(lock, owner.wait.key())) {
-    blockers.push_back(before);
-  }
+  add_predecessor(lock, owner, blockers);
   for (const auto& [number, hold] : lock.holds) {
     if (hold.owner != &owner || hold.count + item.permits > lock.limit) {
       blockers.push_back(hold.owner);
@@ -113,14 +116,12 @@ std::string text_of(const std::vector<CycleStep>& cycle) {
   return text;
 }
 
-std::vector<const Owner*> WaitGraph::blockers_of(const Owner& owner) {
-  Blockers blockers;
-  if (owner.wait.is_waiting()) {
-    for (const WaitItem& item : owner.wait.items) {
-      add_blockers(owner, item, blockers);
-    }
+size_t WaitGraph::semaphore_holders_of(const Owner& owner) {
+  size_t holders = 0;
+  for (const WaitItem& item : owner.wait.items) {
+    holders += item.mode == Mode::kPermits ? item.lock->holds.size() : 0;
   }
-  return blockers;
+  return holders;
 }
 
 // For a semaphore, all holders are listed as blockers. That includes `owner` itself, because it
@@ -161,13 +162,117 @@ const Lock& WaitGraph::lock_between(const Owner& owner, const Owner& blocker) {
   return *owner.wait.items.front().lock;
 }
 
+// Marks every owner that is not deadlocked, that is, whose wait can eventually be granted. It
+// counts the obstacles of each owner, and removes one whenever an owner finishes. Unlike repeated
+// passes over all owners, that takes linear time.
+class WaitGraph::Elimination {
+ public:
+  explicit Elimination(WaitGraph& graph) : graph_(graph) {}
+
+  void run() {
+    for (const Owner* const owner : graph_.seen_) {
+      add_obstacles(*owner);
+    }
+    for (auto& [name, semaphore] : semaphores_) {
+      grant_permits(semaphore);
+    }
+    for (size_t at = 0; at < free_.size(); ++at) {
+      finish(*free_[at]);
+    }
+  }
+
+ private:
+  struct Semaphore {
+    uint64_t available = 0;  // the permits that no unfinished owner holds
+    std::multimap<uint64_t, const Owner*> waiters = {};  // by the number of requested permits
+  };
+
+  void add_obstacles(const Owner& owner) {
+    Blockers blockers;
+    size_t semaphores = 0;
+    for (const WaitItem& item : owner.wait.items) {
+      const Lock& lock = *item.lock;
+      if (item.mode != Mode::kPermits) {
+        add_blockers(owner, item, blockers);
+        continue;
+      }
+      add_predecessor(lock, owner, blockers);
+      semaphores_.try_emplace(lock.name, Semaphore{lock.limit - lock.used})
+          .first->second.waiters.emplace(item.permits, &owner);
+      ++semaphores;
+    }
+    for (const Owner* const blocker : blockers) {
+      blocked_by_[blocker->number].push_back(&owner);
+      graph_.yields_.add(4);
+    }
+    if ((obstacles_[owner.number] = blockers.size() + semaphores) == 0) {
+      free_.push_back(&owner);
+    }
+    graph_.yields_.add(4 + 4 * semaphores);
+  }
+
+  void finish(const Owner& owner) {
+    owner.finished_in = graph_.search_;
+    for (const Owner* const waiter : blocked_by_[owner.number]) {
+      remove_obstacle(*waiter);
+    }
+    for (const auto& [name, lock] : owner.held) {
+      const auto found = semaphores_.find(name);
+      if (found != semaphores_.end() && !MUTANT(lock_permits_never_return)) {
+        found->second.available += lock->holds.at(owner.number).count;
+        grant_permits(found->second);
+      }
+    }
+    graph_.yields_.add(4 + 4 * owner.held.size());
+  }
+
+  // A waiter returns its permits when it finishes, so granting them leaves `available` unchanged.
+  void grant_permits(Semaphore& semaphore) {
+    auto& waiters = semaphore.waiters;
+    for (; !waiters.empty() && waiters.begin()->first <= semaphore.available;
+         waiters.erase(waiters.begin())) {
+      remove_obstacle(*waiters.begin()->second);
+    }
+  }
+
+  void remove_obstacle(const Owner& owner) {
+    if (--obstacles_.at(owner.number) == 0) {
+      free_.push_back(&owner);
+    }
+    graph_.yields_.add(4);
+  }
+
+  WaitGraph& graph_;
+  std::map<OwnerNumber, size_t> obstacles_;
+  std::map<OwnerNumber, std::vector<const Owner*>> blocked_by_;  // the reverse edges
+  std::map<std::string_view, Semaphore> semaphores_;
+  std::vector<const Owner*> free_;  // in the order in which they lost their last obstacle
+};
+
 std::vector<const Owner*> WaitGraph::find_deadlock(const Owner& owner) {
   ASSERT(owner.wait.is_waiting());
   if (!reaches_itself(owner)) {
     return {};
   }
-  set_free();
+  Elimination(*this).run();
   return is_finished(owner) ? Blockers() : shortest_cycle(owner);
+}
+
+std::vector<const Owner*> WaitGraph::new_blockers_of(const Owner& owner) {
+  Blockers blockers;
+  for (const WaitItem& item : owner.wait.items) {
+    if (item.lock->listed_in == search_) {
+      add_predecessor(*item.lock, owner, blockers);
+      continue;
+    }
+    add_blockers(owner, item, blockers);
+    // The list may leave out `owner`. That matters only for the owner whose cycle is sought.
+    if (item.mode == Mode::kPermits && &owner != seen_.front()) {
+      item.lock->listed_in = search_;
+    }
+  }
+  yields_.add(1 + 2 * (owner.wait.items.size() + blockers.size()));
+  return blockers;
 }
 
 // Returns true if `owner` waits for itself through a cycle. The breadth-first search leaves in
@@ -178,7 +283,7 @@ bool WaitGraph::reaches_itself(const Owner& owner) {
   owner.seen_in = search_;
   bool is_found = false;
   for (size_t at = 0; at < seen_.size(); ++at) {
-    for (const Owner* const blocker : blockers_of(*seen_[at])) {
+    for (const Owner* const blocker : new_blockers_of(*seen_[at])) {
       is_found = is_found || blocker == &owner;
       if (blocker->seen_in != search_) {
         blocker->seen_in = search_;
@@ -189,46 +294,6 @@ bool WaitGraph::reaches_itself(const Owner& owner) {
   return is_found;
 }
 
-// Marks every owner that is not deadlocked, that is, whose wait can eventually be granted. If A
-// waits for B and B for C, the search has found A first, but C must be marked first. So the owners
-// are visited in reverse order, and one pass marks such a chain.
-void WaitGraph::set_free() {
-  for (bool moved = true; moved;) {
-    moved = false;
-    for (auto at = seen_.rbegin(); at != seen_.rend(); ++at) {
-      if (!is_finished(**at) && can_finish(**at)) {
-        (*at)->finished_in = search_;
-        moved = true;
-      }
-    }
-  }
-}
-
-bool WaitGraph::can_finish(const Owner& owner) const {
-  return !owner.wait.is_waiting() ||
-         std::all_of(owner.wait.items.begin(), owner.wait.items.end(),
-                     [&](const WaitItem& item) { return is_served(owner, item); });
-}
-
-bool WaitGraph::is_served(const Owner& owner, const WaitItem& item) const {
-  if (item.mode != Mode::kPermits) {
-    Blockers blockers;
-    add_blockers(owner, item, blockers);
-    return std::all_of(blockers.begin(), blockers.end(),
-                       [&](const Owner* blocker) { return is_finished(*blocker); });
-  }
-  const Lock& lock = *item.lock;
-  const Owner* const before = queued_before(lock, owner.wait.key());
-  if (before != nullptr && !is_finished(*before)) {
-    return false;
-  }
-  uint64_t kept = 0;
-  for (const auto& [number, hold] : lock.holds) {
-    kept += is_finished(*hold.owner) && !MUTANT(lock_permits_never_return) ? 0 : hold.count;
-  }
-  return kept + item.permits <= lock.limit;
-}
-
 // A breadth-first search among the deadlocked owners. It must find a cycle through `owner`, because
 // there was no deadlock before this owner began to wait.
 std::vector<const Owner*> WaitGraph::shortest_cycle(const Owner& owner) {
@@ -237,7 +302,7 @@ std::vector<const Owner*> WaitGraph::shortest_cycle(const Owner& owner) {
   Blockers line{&owner};
   owner.seen_in = search_;
   for (size_t at = 0; at < line.size(); ++at) {
-    for (const Owner* const blocker : blockers_of(*line[at])) {
+    for (const Owner* const blocker : new_blockers_of(*line[at])) {
       if (blocker == &owner) {
         Blockers cycle;
         for (const Owner* it = line[at]; it != &owner; it = waits_for_it.at(it->number)) {
@@ -251,6 +316,7 @@ std::vector<const Owner*> WaitGraph::shortest_cycle(const Owner& owner) {
         blocker->seen_in = search_;
         waits_for_it.emplace(blocker->number, line[at]);
         line.push_back(blocker);
+        yields_.add(4);
       }
     }
   }

@@ -26,6 +26,7 @@
 #include <vector>
 
 #include "service/lock/book.h"
+#include "state/machine.h"
 
 namespace quorate::service::lock {
 
@@ -36,20 +37,24 @@ struct CycleStep {
   std::string note = {};  // printed after the name of the lock
 };
 
+inline constexpr size_t kShownCycleMax = 16;
+
 // Formats a cycle as "a waits for x of b, b waits for y of a". Here "x of b" means the lock x, on
 // which the owner b blocks the waiter. Long names and long cycles are truncated.
 [[nodiscard]] std::string text_of(const std::vector<CycleStep>& cycle);
 
 class WaitGraph {
  public:
+  explicit WaitGraph(state::YieldCounter& yields) : yields_(yields) {}
+
   // Returns the owners of the cycle, starting with `owner`; each waits for the next, and the last
   // for the first. The result is empty if `owner` is not deadlocked. REQUIRES: the owner's wait is
   // in the queues, and there is no deadlock without that wait.
   [[nodiscard]] std::vector<const Owner*> find_deadlock(const Owner& owner);
 
-  // Returns the owners that `owner` waits for directly, possibly with duplicates. They include
-  // `owner` itself if it waits for semaphore permits that it holds itself.
-  [[nodiscard]] static std::vector<const Owner*> blockers_of(const Owner& owner);
+  // Returns how many holds the semaphores have that `owner` waits for. Each is an edge in
+  // edges_of().
+  [[nodiscard]] static size_t semaphore_holders_of(const Owner& owner);
   // Returns the owners that keep `owner` from getting one of its requested locks, in the form that
   // is sent to the detector of deadlocks across lock domains.
   [[nodiscard]] static WaitEdges::Item edges_of(const Owner& owner, const WaitItem& item);
@@ -57,13 +62,17 @@ class WaitGraph {
   [[nodiscard]] static const Lock& lock_between(const Owner& owner, const Owner& blocker);
 
  private:
+  class Elimination;
+
+  // Returns the owners that `owner` waits for directly, possibly with duplicates. They include
+  // `owner` itself if it waits for semaphore permits that it holds itself. All waiters of a
+  // semaphore wait for the same holders, so a search gets those only once.
+  [[nodiscard]] std::vector<const Owner*> new_blockers_of(const Owner& owner);
   [[nodiscard]] bool reaches_itself(const Owner& owner);
-  void set_free();
-  [[nodiscard]] bool can_finish(const Owner& owner) const;
-  [[nodiscard]] bool is_served(const Owner& owner, const WaitItem& item) const;
   [[nodiscard]] bool is_finished(const Owner& owner) const { return owner.finished_in == search_; }
   [[nodiscard]] std::vector<const Owner*> shortest_cycle(const Owner& owner);
 
+  state::YieldCounter& yields_;
   uint64_t search_ = 0;  // the number of the current search
   // The owners that this search has reached, in order of discovery.
   std::vector<const Owner*> seen_;
