@@ -338,6 +338,7 @@ class Book {
   [[nodiscard]] const Totals& totals() const { return totals_; }
   [[nodiscard]] size_t workers() const { return workers_; }
   [[nodiscard]] uint64_t wake_count() const { return wake_count_; }
+  [[nodiscard]] state::YieldCounter& yields() const { return yields_; }
   // Returns all derived state as text, so that two Book objects can be compared.
   [[nodiscard]] std::string describe() const;
   void check_invariants() const;
@@ -351,6 +352,7 @@ class Book {
 
   Table& table_;
   const uint64_t bytes_max_;
+  mutable state::YieldCounter yields_;
   Pools pools_;
   std::map<RunNumber, Run> runs_;
   Totals totals_;  // Totals::hand is left empty here; save() fills it in

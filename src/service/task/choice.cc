@@ -56,22 +56,25 @@ std::optional<Choice> choose(const Book& book, const Worker& worker) {
   }
   // A shape is a distinct set of task requirements, which many runs may share. Find the shapes that
   // this worker satisfies first, so that each is checked once instead of once per run.
-  std::vector<const Shape*> fitting;
+  std::map<std::string_view, const Shape*> fitting;
   for (const auto& [key, shape] : pool.shapes) {
     if (shape.waiting > 0 && could_fit(worker, shape.needs) &&
         fits_now(pool, worker, shape.needs)) {
-      fitting.push_back(&shape);
+      fitting.emplace_hint(fitting.end(), key, &shape);
     }
+    book.yields().add(1 + key.size() / 32);
   }
   const auto choose_in = [&](const Run& run) {
     std::optional<Turn> first;
     Choice choice = {.run = run.number};
-    for (const Shape* const shape : fitting) {
-      const auto line = run.lines.find(shape->key);
-      if (line == run.lines.end() || is_unfit(run, worker)) {
+    for (const auto& [key, line] : run.lines) {
+      book.yields().add(2);
+      const auto found = fitting.find(key);
+      if (found == fitting.end() || is_unfit(run, worker)) {
         continue;
       }
-      for (const auto& [avoided, turns] : line->second) {
+      const Shape* const shape = found->second;
+      for (const auto& [avoided, turns] : line) {
         // A failed task is retried on the same worker only if no other worker could run it.
         const bool may_try =
             avoided != worker.name || !others_could_run(pool, run, worker, shape->needs);

@@ -39,6 +39,7 @@ namespace quorate::service::task {
 class State : public MachineVerbs<Command, Query, Answer>, private Table::RestoreObserver {
  public:
   static constexpr ServiceId kService = ServiceId::kTask;
+  static constexpr bool kMayYield = true;  // scheduling can scan thousands of runs
   static constexpr ServiceName kName = {"task", "runs", "Runs and workers",
                                         "run tasks on the workers of the cluster"};
   using Stats = task::Stats;

@@ -177,6 +177,7 @@ void Tasks::release_followers(Run& run, TaskNumber ended, bool is_success) {
   const std::vector<Follower> followers = std::move(found->second);
   run.followers.erase(found);
   for (const auto& [number, needs_success] : followers) {
+    book_.yields().add(2);
     const auto blocked = run.blocked.find(number);
     if (blocked == run.blocked.end()) {
       continue;  // the dependent task was cancelled, or another dependency has failed
