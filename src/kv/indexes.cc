@@ -188,9 +188,11 @@ Status SecondaryIndexes::check_unique(const PutMany& command, Stamp at) const {
         continue;
       }
       const auto [owner, is_new] = owners.try_emplace(ordered, item.key);
-      if ((!is_new && owner->second != item.key) ||
-          is_taken(command.keyspace, entry_prefix(command.keyspace, index.record.number) + ordered,
-                   item.key, at)) {
+      // Look each value up only once, because thousands of expired keys may have it.
+      if (is_new ? is_taken(command.keyspace,
+                            entry_prefix(command.keyspace, index.record.number) + ordered, item.key,
+                            at)
+                 : owner->second != item.key) {
         return not_unique(index.name);
       }
     }

@@ -71,7 +71,7 @@ inline void KeyCommands::write(KeyHandle& handle, std::string_view value, const 
 
 Answer KeyCommands::run(const PutMany& command, const ApplyContext& context) {
   RETURN_IF_ERROR(check_work(command, context.at));
-  RETURN_IF_ERROR(check_many(command, context.at));
+  RETURN_IF_ERROR(check_many(command, context));
   // Looking up a key misses the CPU cache twice. So prefetch the hash slot of the key that is kFar
   // items ahead, and the table entry of the key that is kNear items ahead.
   constexpr size_t kFar = 8;
@@ -88,7 +88,7 @@ Answer KeyCommands::run(const PutMany& command, const ApplyContext& context) {
     }
     const PutMany::Item& item = command.items[at];
     KeyHandle handle(command.keyspace, item.key);
-    keys_.find(handle, context.at);
+    find_item(handle, context);
     write(handle, item.value, item.lifetime, context.at);
   }
   return Stored{.count = command.items.size(), .revision = revision()};
@@ -96,7 +96,7 @@ Answer KeyCommands::run(const PutMany& command, const ApplyContext& context) {
 
 // The batch is applied all or nothing, so every item is checked before the first is written. A key
 // that occurs twice in the batch counts once against the quota, with its last value.
-Status KeyCommands::check_many(const PutMany& command, Stamp at) {
+Status KeyCommands::check_many(const PutMany& command, const ApplyContext& context) {
   uint64_t keys = 0;
   int64_t bytes = 0;
   const bool is_limited = keys_.spaces().has_quota(command.keyspace);
@@ -117,7 +117,7 @@ Status KeyCommands::check_many(const PutMany& command, Stamp at) {
       continue;
     }
     KeyHandle handle(command.keyspace, item.key);
-    keys_.find(handle, at);
+    find_item(handle, context);
     if (!handle.item.found()) {
       continue;
     }
@@ -128,11 +128,21 @@ Status KeyCommands::check_many(const PutMany& command, Stamp at) {
     bytes -= static_cast<int64_t>(item.key.size() + handle.item.value_bytes);
   }
   RETURN_IF_ERROR(keys_.spaces().check_room(command.keyspace, keys, bytes));
-  return keys_.indexes().check_unique(command, at);
+  return keys_.indexes().check_unique(command, context.at);
 }
 
-// Refuses a batch that would block the event loop for too long. A PutMany can neither yield to the
-// loop nor be rolled back halfway, so its work is estimated in advance. Usually the request size
+// In a keyspace with a quota, each lookup may remove a thousand expired keys, so a batch can take
+// seconds. It cannot be aborted, but it yields.
+void KeyCommands::find_item(KeyHandle& handle, const ApplyContext& context) {
+  if (context.yielder != nullptr && keys_.next_expiry() <= context.at &&
+      keys_.spaces().has_quota(handle.keyspace)) {
+    (void)context.yielder->maybe_yield();
+  }
+  keys_.find(handle, context.at);
+}
+
+// Refuses a batch that would block the event loop for too long. A PutMany cannot be rolled back
+// halfway, so its work is estimated in advance. Usually the request size
 // limit already bounds the work. The estimate is only needed if indexes must parse the values, or
 // if the batch may overwrite a lot of data.
 Status KeyCommands::check_work(const PutMany& command, Stamp at) const {

@@ -42,7 +42,8 @@ class KeyCommands {
  private:
   [[nodiscard]] Status find_if(KeyHandle& handle, const Condition& condition, bool with_previous,
                                Stamp at);
-  [[nodiscard]] Status check_many(const PutMany& command, Stamp at);
+  [[nodiscard]] Status check_many(const PutMany& command, const ApplyContext& context);
+  void find_item(KeyHandle& handle, const ApplyContext& context);
   [[nodiscard]] Status check_work(const PutMany& command, Stamp at) const;
   void write(KeyHandle& handle, std::string_view value, const Lifetime& lifetime, Stamp at);
   [[nodiscard]] Revision revision() const { return keys_.log().revision(); }

@@ -130,11 +130,11 @@ Effort RedisPart::effort_of(std::string_view command) {
   if (position == position_of<Fenced, Command>()) {
     const Result<Command> decoded = decode_command(command);
     const Run* const run = decoded.ok() ? run_of(*decoded) : nullptr;
-    return run == nullptr        ? Effort::kShort
-           : run->is_speculative ? Effort::kSpeculative
-                                 : Effort::kLong;
+    return run != nullptr && run->is_speculative ? Effort::kSpeculative : Effort::kLong;
   }
-  return position == position_of<Release, Command>() ? Effort::kLong : Effort::kShort;
+  const bool may_yield =
+      position == position_of<Release, Command>() || position == position_of<PutMany, Command>();
+  return may_yield ? Effort::kLong : Effort::kShort;
 }
 
 redis::Outcome RedisPart::read(const Run& run, redis::Arguments words, Stamp now,
