@@ -38,7 +38,9 @@ void HomeCalls::submit(HomeCall call) {
   group.queue.splice(group.queue.end(), one);
   ++count_;
   Queue finished;
-  if (begin(id, group, finished)) {
+  // A long queue is left to the next tick, or a batch of writes would scan it once for each write.
+  constexpr size_t kScannedAtOnceMax = 16;
+  if (begin(id, group, finished) && group.queue.size() <= kScannedAtOnceMax) {
     while (pass(id, group, finished)) {
     }
   }

@@ -134,6 +134,11 @@ TEST_F(HomeCallsTest, a_new_request_costs_the_same_however_many_wait) {
     say({.verb = Verb::kPut, .region = 1, .key = "k1", .unsaved_of = "later", .room = room});
   }
   EXPECT_LE(ports.clock_reads, 4 * kWaiting);
+  for (size_t at = 0; at < kWaiting; ++at) {
+    say({.verb = Verb::kPut, .region = 1, .key = "k0", .unsaved_of = "later", .room = room});
+  }
+  EXPECT_EQ(heard().size(), kWaiting * std::string("done ").size()) << "this key has room";
+  EXPECT_LE(ports.clock_reads, 7 * kWaiting);
   ports.clock = ports.clock + Duration::seconds(1);
   calls.advance_all();
   EXPECT_EQ(heard().size(), 2 * kWaiting * std::string("timeout ").size());
