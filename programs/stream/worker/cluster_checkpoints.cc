@@ -125,12 +125,15 @@ verbs::Complete completion_of(const Checkpoint& checkpoint, const Assignment& as
                .busy = load.busy,
                .blocked = load.blocked,
                .checkpoint_time = Duration::millis(load.checkpoint_time.count()),
-               .slowest = checkpoint.slowest,
+               .slowest = std::string_view(checkpoint.slowest).substr(0, limits::kNameBytesMax),
                .late = checkpoint.losses.late + checkpoint.losses.timeless,
                .skipped = checkpoint.losses.skipped},
       .changes = checkpoint.name.first != 0};
   for (const auto& [table, rows] : checkpoint.sources) {
     complete.load.sources.push_back({table, rows});
+    if (complete.load.name_bytes() > limits::kStreamLoadBytesMax) {
+      complete.load.sources.pop_back();  // only the metrics lack this table
+    }
   }
   for (const StepLoad& step : load.steps) {
     complete.steps.push_back({step.name,

@@ -13,7 +13,9 @@ namespace quorate::server {
 
 namespace {
 
-constexpr size_t kEventsInSnapshot = 200;
+constexpr size_t kEventsInSnapshot = 200;  // also the limit for one update
+// Each update is encoded separately for each stream, without yielding.
+constexpr ptrdiff_t kStreamsPerUserMax = 128;
 // How often the rights of each stream's client are checked again.
 constexpr int64_t kCheckSeconds = 10;
 
@@ -117,6 +119,12 @@ Status Live::open(const http::Request& request, http::Responder responder) {
     return Status::success();
   }
   const Caller* const caller = request.caller.get();
+  const auto is_own = [caller](const Stream& stream) {
+    return stream.body->open() && (caller == nullptr || stream.caller->name() == caller->name());
+  };
+  if (std::ranges::count_if(streams_, is_own) >= kStreamsPerUserMax) {
+    return Status(Code::kResourceExhausted, "this user has too many open consoles on this node");
+  }
   const auto since = static_cast<int64_t>(std::min<uint64_t>(*after, INT64_MAX));
   head.body = http::sse_event("snapshot", std::to_string(board_.second), snapshot(caller, since));
   std::shared_ptr<http::BodyStream> body = responder.stream(std::move(head), nullptr);
@@ -170,7 +178,7 @@ void Live::publish(const Values& changes, const std::vector<std::string>& gone,
     http::JsonWriter more(text);
     if (!new_events.empty()) {
       text += ',';
-      write_events(new_events, caller.get(), new_events.size(), more);
+      write_events(new_events, caller.get(), kEventsInSnapshot, more);
     }
     text += '}';
     return !stream.body->write(http::sse_event("changes", id, text));

@@ -90,7 +90,7 @@ struct Load {
                                     .omit_default = true};
   static constexpr Rule kSources = {
       .max = limits::kStreamSourcesMax,
-      .text = "The job's source tables, with the number of rows read from each.",
+      .text = "The job's source tables, with the number of rows read from each. At most 4 KiB.",
       .example = R"([{"name":"visits","rows":1000}])",
       .word = "source",
       .omit_default = true};
@@ -107,6 +107,14 @@ struct Load {
   std::vector<SourceRows> sources = {};
   uint64_t late = 0;
   uint64_t skipped = 0;
+  // Returns the size of the table names, with 16 more bytes for each source.
+  [[nodiscard]] size_t name_bytes() const {
+    size_t bytes = slowest.size();
+    for (const SourceRows& source : sources) {
+      bytes += source.name.size() + 16;
+    }
+    return bytes;
+  }
   static constexpr void fields(auto& self, auto& io) {
     io("lag", self.lag, kLag);
     io("busy", self.busy, kBusy);

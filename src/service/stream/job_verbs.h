@@ -253,11 +253,13 @@ struct GetState {
 
 struct List {
   using Answer = JobPage;
-  static constexpr Verb kVerb = {.name = "list",
-                                 .text = "All jobs, by name.",
-                                 .rights = rights::kRead,
-                                 .http = "GET /v1/jobs",
-                                 .word = "ls"};
+  static constexpr Verb kVerb = {
+      .name = "list",
+      .text = "All jobs, by name.",
+      .rights = rights::kRead,
+      .http = "GET /v1/jobs",
+      .word = "ls",
+      .details = "A very long list omits source tables and shortens errors."};
   static constexpr Rule kPrefix = {.max = limits::kNameBytesMax,
                                    .text = "Only names with this prefix.",
                                    .resource = Resource::kName};

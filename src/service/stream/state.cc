@@ -753,14 +753,22 @@ Answer State::answer(const GetState& query) const {
 }
 
 Answer State::answer(const List& query) const {
+  constexpr size_t kShortErrorBytes = 100;
   JobPage page;
+  size_t details_bytes = 0;
   const std::string prefix(1, static_cast<char>(Kind::kJob));
   for (Table::Cursor at = table_.at_or_after(prefix); at.valid() && at.key().starts_with(prefix);
        at.next()) {
     KeyParts parts;
     (void)parse_key(at.key(), parts);
     if (parts.address.name.starts_with(query.prefix)) {
-      const JobRecord job = parsed<JobRecord>(at.record());
+      JobRecord job = parsed<JobRecord>(at.record());
+      details_bytes += job.progress.load.name_bytes() + job.course.error.size();
+      if (details_bytes > limits::kStreamListDetailsBytesMax) {
+        job.progress.load.slowest = {};
+        job.progress.load.sources.clear();
+        job.course.error = job.course.error.substr(0, kShortErrorBytes);
+      }
       page.jobs.push_back({parts.address.name, parts.address.pool, job.course, job.progress});
     }
   }

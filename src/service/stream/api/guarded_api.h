@@ -36,6 +36,13 @@ class GuardedApi final : public verb::Api<State> {
       guarded.keeps_checkpoint = !resumes && request.held.empty();
       return verb::Api<State>::call(guarded, options, std::move(done));
     } else {
+      if constexpr (std::same_as<V, Complete>) {
+        if (request.load.name_bytes() > limits::kStreamLoadBytesMax) {
+          verb::fail_call(done,
+                          Status(Code::kTooLarge, "'sources' and 'slowest' must not exceed 4 KiB"));
+          return 0;
+        }
+      }
       return verb::Api<State>::call(request, options, std::move(done));
     }
   }
