@@ -1,0 +1,226 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Requests that are cheap by themselves, but meet the state that thousands of other requests have
+built up. Each scenario once took time or memory in proportion to the product of two large numbers.
+test/redis/test_redis_attacks.py has the same for single Redis commands."""
+import concurrent.futures
+import contextlib
+import http.client
+import json
+import socket
+import time
+
+import pytest
+import redis
+
+from cluster import IS_SANITIZED, STEADY, Cluster
+from redis_random import Connection, encoded
+from test_bombs import most_resident, resident
+from test_redis_attacks import BLOCKED_SECONDS_MAX, EXTRA_BYTES_MAX, SECONDS_MAX, longest_block
+
+pytestmark = pytest.mark.soak
+SCENARIOS = {}
+
+
+def scenario(function):
+    """Registers a generator that builds up the state, yields, and then sends the attack."""
+    SCENARIOS[function.__name__] = function
+
+
+class Api:
+    def __init__(self, node):
+        self.node = node
+        self.link = http.client.HTTPConnection("127.0.0.1", node.http, timeout=300)
+
+    def call(self, method, path, status=200, **body):
+        self.link.request(method, f"/v1/{path}", json.dumps(body) if body else None)
+        response = self.link.getresponse()
+        text = response.read()
+        assert response.status == status, text
+        return json.loads(text)
+
+    def acquire(self, owner, *locks, status=200):
+        return self.call("POST", "locks:acquire", status, owner=owner, locks=locks, lease="1h",
+                         wait="1h", background=True)
+
+
+def shared(name):
+    return {"name": name, "mode": "shared"}
+
+
+def exclusive(name):
+    return {"name": name, "mode": "exclusive"}
+
+
+def crowd_semaphores(api, waiters, first_locks=()):
+    semaphores = [{"name": f"s{number}", "permits": 1, "limit": 1_000} for number in range(64)]
+    for number in range(1_000):
+        api.acquire(f"holder{number}", *semaphores)
+    for number in range(waiters):
+        for lock in first_locks:
+            api.acquire(f"waiter{number}", lock)
+        api.acquire(f"waiter{number}", *semaphores)
+    return semaphores
+
+
+@scenario
+def a_deadlock_check_behind_the_waiters_of_semaphores(api):
+    semaphores = crowd_semaphores(api, 2_000)
+    api.acquire("attacker", exclusive("z"))
+    api.acquire("other", exclusive("z"))
+    yield
+    assert not api.acquire("attacker", semaphores[0])["granted"]
+
+
+@scenario
+def a_deadlock_search_through_the_waiters_of_semaphores(api):
+    crowd_semaphores(api, 2_000, [shared("a")])
+    yield
+    api.acquire("attacker", exclusive("a"))
+    time.sleep(2)
+
+
+@scenario
+def a_deadlock_search_along_a_long_queue(api):
+    api.acquire("holder", exclusive("b"))
+    for number in range(3_800, 0, -1):
+        api.acquire(f"waiter{number:04}", shared("a"))
+        api.acquire(f"waiter{number:04}", exclusive("b"))
+    yield
+    api.acquire("attacker", exclusive("a"))
+    time.sleep(2)
+
+
+@scenario
+def a_release_that_grants_half_a_million_locks(api):
+    api.acquire("holder", exclusive("g0"), exclusive("g1"))
+    for number in range(8_000):
+        api.acquire(f"waiter{number}", shared(f"g{number % 2}"),
+                    *(shared(f"{number}-{more}") for more in range(63)))
+    yield
+    api.call("DELETE", "lock-owners/holder")
+    assert api.call("GET", "locks:stats")["holds"] == 8_000 * 64
+
+
+@scenario
+def listing_locks_whose_holders_wait_in_long_queues(api):
+    crowded = [f"w{number}" for number in range(64)]
+    api.acquire("holder", *map(exclusive, crowded))
+    for number in range(1_020):
+        for first in range(0, 1_000 * (number >= 1_000), 50):
+            api.acquire(f"o{number}", *(shared(f"s/{first + more}") for more in range(50)))
+        api.acquire(f"o{number}", *map(shared, crowded))
+    yield
+    assert len(api.call("GET", "locks:busy?prefix=s/&limit=1000")["rows"]) == 1_000
+
+
+@scenario
+def a_batch_that_must_first_remove_a_million_expired_keys(api):
+    api.call("POST", "keyspaces", name="q", keys_max=10_000_000)
+    deadline = time.time() + 30
+    for first in range(0, 1_500_000, 10_000):
+        api.call("POST", "kv:put_many?keyspace=q", items=[
+            {"key": f"k{first + more}", "value": "v", "expires_at_ms": int(deadline * 1_000)}
+            for more in range(10_000)])
+    time.sleep(deadline - time.time())
+    yield
+    api.call("POST", "kv:put_many?keyspace=q",
+             items=[{"key": f"new{number}", "value": "v"} for number in range(10_000)])
+
+
+@scenario
+def listing_jobs_with_the_largest_metrics(api):
+    def complete(job, name, status):
+        api.call("POST", "stream-workers/w/complete", status, job=job["job"], token=job["token"],
+                 number=1, sources=[{"name": name, "rows": 0}] * 8)
+
+    for number in range(1_000):
+        api.call("POST", f"jobs/j{number}/submit", script="x")
+        job = api.call("POST", "stream-workers/w/take", slots=1_024, lease="1h")["jobs"][-1]
+        complete(job, "a" * 490, 200)
+    complete(job, "a" * 260_000, 413)
+    yield
+    jobs = api.call("GET", "jobs")["jobs"]
+    assert len(jobs) == 1_000 and len(json.dumps(jobs)) < 2_000_000
+
+
+@scenario
+def a_user_who_opens_hundreds_of_consoles(api):
+    yield
+    with contextlib.ExitStack() as stack:
+        statuses = []
+        for _ in range(200):
+            link = stack.enter_context(socket.create_connection(("127.0.0.1", api.node.http)))
+            link.sendall(b"GET /cluster/live HTTP/1.1\r\nHost: localhost\r\n\r\n")
+            statuses.append(link.recv(12, socket.MSG_WAITALL)[-3:])
+        assert statuses == [b"200"] * 128 + [b"429"] * 72
+
+
+@scenario
+def a_worker_that_fits_only_the_last_of_many_runs(api):
+    for number in range(20_000):
+        api.call("POST", f"runs/r{number}/tasks", priority=9,
+                 tasks=[{"name": "t", "labels": ["nobody"]}])
+    api.call("POST", "runs/last/tasks", priority=0,
+             tasks=[{"name": f"t{number}", "family": f"f{number}"} for number in range(1_000)])
+    instance = api.call("PUT", "workers/w", cpu=100)["instance"]
+    yield
+    assert len(api.call("POST", "workers/w/take", instance=instance, limit=20)["tasks"]) == 20
+
+
+@scenario
+def cancelling_tasks_on_which_many_others_depend(api):
+    first = list(range(1, 1_001))
+    api.call("POST", "runs/r/tasks", tasks=[{"name": f"t{number}"} for number in first])
+    for part in range(100):
+        api.call("POST", "runs/r/tasks",
+                 tasks=[{"name": f"{part}-{number}", "after": first} for number in range(100)])
+    yield
+    api.call("POST", "runs/r/cancel", tasks=first)
+
+
+@scenario
+def cache_writes_behind_thousands_that_wait_for_room(api):
+    api.call("PUT", "caches/r", write_back="1h", entries_max=1)
+    client = redis.Redis(port=api.node.resp)
+    client.execute_command("cache.put", "r", "{t}0", "v")
+    yield
+    keys = [*range(1, 5_000), *[0] * 5_000]
+    with socket.create_connection(("127.0.0.1", api.node.resp)) as link:
+        link.sendall(encoded([[b"cache.putmany", b"r",
+                               *(word for key in keys for word in (b"{t}%d" % key, b"v"))]]))
+        time.sleep(2)
+
+
+@scenario
+def a_large_transaction_that_many_monitors_see(api):
+    with contextlib.ExitStack() as stack:
+        for _ in range(100):
+            link = stack.enter_context(socket.create_connection(("127.0.0.1", api.node.resp)))
+            link.sendall(b"monitor\r\n")
+            assert link.recv(5) == b"+OK\r\n"
+        yield
+        transaction = redis.Redis(port=api.node.resp).pipeline()
+        for _ in range(230):
+            transaction.set("key", "v" * 64_000)
+        assert transaction.execute() == [True] * 230
+
+
+@pytest.mark.parametrize("name", SCENARIOS)
+def test_the_node_keeps_responding(directory, keep, name):
+    settings = {**STEADY, "cluster.partitions": 1, "storage.sync": "never"}
+    with Cluster(directory, count=1, settings=settings) as cluster:
+        node = cluster.start().nodes[1]
+        api, probe = Api(node), Connection(node.resp)
+        steps = SCENARIOS[name](api)
+        with probe.socket, contextlib.closing(api.link):
+            next(steps)
+            bytes_before, begun = resident(node), time.monotonic()
+            with concurrent.futures.ThreadPoolExecutor() as pool:
+                attack = pool.submit(next, steps, None)
+                blocked = longest_block(node, probe, attack.done, 10_000)
+            attack.result()
+        seconds, extra = time.monotonic() - begun, most_resident(node) - bytes_before
+        print(f"\n{name}: {seconds:.2f} s, blocked for {blocked:.3f} s, {extra >> 20} MiB more")
+        keep(cluster)
+    assert IS_SANITIZED or (
+        blocked < BLOCKED_SECONDS_MAX and seconds < SECONDS_MAX and extra < EXTRA_BYTES_MAX)
