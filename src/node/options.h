@@ -83,8 +83,11 @@ using state::CommandId;
 struct Skip {
   // Returns the name of the file with which the operator asks for the skip. It ends in a checksum,
   // because a mistyped number could name a future log entry, and stop a healthy group much later.
-  [[nodiscard]] static std::string file_of(const CommandId& command) {
-    return "skip-" + command.text() + "." + std::to_string(crc32c(command.text()));
+  // The checksum for a confirmed skip is different and never printed, so only a node can create
+  // that file.
+  [[nodiscard]] static std::string file_of(const CommandId& command, bool is_confirmed = false) {
+    const std::string stem = (is_confirmed ? "skipped-" : "skip-") + command.text();
+    return stem + "." + std::to_string(crc32c(stem));
   }
 
   CommandId command;

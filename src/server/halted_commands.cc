@@ -84,13 +84,13 @@ Result<std::vector<node::Skip>> read_skip_files(env::Disk& disk) {
     }
     const std::string stem = name.substr(0, name.find('.'));
     const auto command = node::CommandId::parse(stem.substr(stem.find('-') + 1));
-    if (!command.has_value() || name != (is_confirmed ? stem : node::Skip::file_of(*command))) {
+    if (!command.has_value() || name != node::Skip::file_of(*command, is_confirmed)) {
       return Status(Code::kInvalidArgument,
                     "the file " + name +
                         " in the data directory has an invalid command number or checksum; remove "
                         "it, and copy the name of the skip file from the message about the halt");
     }
-    if (is_confirmed || std::ranges::count(*names, kSkippedPrefix + command->text()) == 0) {
+    if (is_confirmed || std::ranges::count(*names, node::Skip::file_of(*command, true)) == 0) {
       skips.push_back({*command, is_confirmed});
     }
   }
@@ -100,7 +100,7 @@ Result<std::vector<node::Skip>> read_skip_files(env::Disk& disk) {
 }
 
 Status confirm_skip_file(env::Disk& disk, const node::CommandId& command) {
-  RETURN_IF_ERROR(disk.rename(node::Skip::file_of(command), kSkippedPrefix + command.text()));
+  RETURN_IF_ERROR(disk.rename(node::Skip::file_of(command), node::Skip::file_of(command, true)));
   return disk.sync_directory("");
 }
 

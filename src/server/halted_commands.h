@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 // The files in the data directory that concern a command which crashes the node (crash_guard.h):
 //
-//   command-G-I-P.txt     written by the node: the command, so that the operator can read it
-//   skip-G-I-P.CHECKSUM   written by the operator: the node must not apply the command
-//   skipped-G-I-P         the same file, renamed by the node once all replicas have agreed
+//   command-G-I-P.txt        written by the node: the command, so that the operator can read it
+//   skip-G-I-P.CHECKSUM      written by the operator: the node must not apply the command
+//   skipped-G-I-P.CHECKSUM   the same file, renamed by the node once all replicas have agreed
 #pragma once
 
 #include <string>

@@ -94,7 +94,7 @@ def test_a_command_that_crashes_all_nodes_is_skipped_once_all_agree(three, direc
     nodes[2].start()
     three.wait_healthy()
     assert increment(nodes[0]) == 2
-    assert all((node.data / f"skipped-{number}").exists() for node in nodes)
+    assert all(skip_file(node, number, "skipped").exists() for node in nodes)
     # The decision must outlast the knowledge on which it was based.
     for node in nodes:
         node.kill()
@@ -175,14 +175,15 @@ def test_a_majority_cannot_skip_a_command_that_one_node_has_acknowledged(three, 
 
 
 def test_a_node_refuses_to_start_with_a_mistyped_skip_file(directory, keep):
-    """Each of these names would otherwise halt the group when its log reaches that entry."""
+    """Each of these names would otherwise halt the group or skip a command without a vote."""
     with Cluster(directory, count=1, settings=SETTINGS) as cluster:
         node = cluster.start().nodes[1]
         assert node.stop() == 0
         right = skip_file(node, "1-57-0").name
         guide = (pathlib.Path(__file__).parents[2] / "docs/operations/failures.md").read_text()
         example = re.search(r"touch DATA/(skip[\w.-]+)", guide)[1]
-        for name in "skip-1-57-0", right.replace("57", "75", 1), right[:-1], example:
+        for name in ("skip-1-57-0", right.replace("57", "75", 1), right[:-1], example,
+                     "skipped-1-57-0", right.replace("skip", "skipped")):
             (node.data / name).touch()
             node.start()
             assert node.process.wait(60) != 0
