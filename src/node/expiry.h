@@ -64,7 +64,8 @@ class Expiry {
   [[nodiscard]] bool must_beats_wait() const {
     return !index_.none() || !command_.empty() || state_.is_occupied();
   }
-  // Renews the leases listed in a client's heartbeat. REQUIRES: !must_beats_wait().
+  // Renews the leases listed in a client's heartbeat. The client must not be told so while
+  // must_beats_wait() is true.
   void hear(const WaitingRead& beat, Instant now);
   // A client's heartbeat must wait while an expiry command is pending, because that command may end
   // its lease (see must_beats_wait()). This queues the heartbeat, or rejects it if the queue is

@@ -151,10 +151,11 @@ bool Group::counts_timeout(const TimedOutRequest& request) const {
 
 void Group::heartbeat(WaitingRead beat) {
   ASSERT(leads());
+  // The heartbeat counts even if it times out behind a long command, because its client is alive.
+  expiry_.hear(beat, context_.clock.now());
   if (expiry_.must_beats_wait()) {
     return expiry_.keep(std::move(beat));
   }
-  expiry_.hear(beat, context_.clock.now());
   query(std::move(beat), {});
 }
 

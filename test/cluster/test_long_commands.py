@@ -384,6 +384,21 @@ def test_pipelined_reads_of_the_local_replica_do_not_block_other_clients(directo
         keep(cluster)
 
 
+def test_heartbeats_that_time_out_behind_a_long_command_keep_their_lease(directory, keep):
+    with Cluster(directory, count=1, settings={**ONE_PARTITION, "cluster.groups": 1}) as cluster:
+        node = cluster.start().nodes[1]
+        http = node.client(30)
+        for owner in "alive", "dead":
+            assert http.put(f"/v1/lock-owners/{owner}", b'{"lease":"3s"}').status == 200
+        with sent(node, b'EVAL "while true do end" 0\r\n'):
+            end = time.monotonic() + 4  # of the script's five seconds
+            while time.monotonic() < end:
+                http.post("/v1/lock-owners/alive/renew?timeout=200ms")
+        cluster.wait(lambda: "" if http.get("/v1/lock-owners/dead").status == 404 else "it lives")
+        assert http.get("/v1/lock-owners/alive").status == 200
+        keep(cluster)
+
+
 def test_a_node_is_not_ready_after_a_write_has_timed_out(directory, keep):
     with Cluster(directory, count=1, settings=ONE_PARTITION) as cluster:
         node = cluster.start().nodes[1]
@@ -574,8 +589,9 @@ def crash_twice(cluster, nodes):
                      first.log_text())[1]
 
 
-def skip_file(node, number):
-    return node.data / f"skip-{number}.{int.from_bytes(crc32c(number.encode()), 'little')}"
+def skip_file(node, number, kind="skip"):
+    stem = f"{kind}-{number}"
+    return node.data / f"{stem}.{int.from_bytes(crc32c(stem.encode()), 'little')}"
 
 
 def restart(nodes):
