@@ -3,13 +3,13 @@
 
 #include <algorithm>
 #include <deque>
-#include <span>
 #include <tuple>
 #include <utility>
 
 #include "base/assert.h"
 #include "base/limits.h"
 #include "base/mutant.h"
+#include "base/prng.h"
 #include "service/lock/wait_graph.h"
 
 namespace quorate::service::lock {
@@ -233,6 +233,9 @@ constexpr size_t kResolvedEdgesMax = 100'000;
 // The pause before the next search, for each edge of the last one. It is about twice the time that
 // an edge costs, so that searches of a huge graph leave most of the event loop to other work.
 constexpr Duration kRestPerEdge = Duration::micros(2);
+// The schedule of a group is dropped if this node has been unable to read it as its leader for this
+// long.
+constexpr Duration kUnreadableMax = Duration::seconds(1);
 // The minimum interval between calls of Detector::poll(). The timeouts of a deadlock search are
 // checked only there, so this is also their resolution.
 constexpr Duration kDetectorStep = Duration::millis(5);
@@ -313,12 +316,18 @@ void Detector::poll(Instant now) {
   auto search = std::make_unique<Search>();
   search->enough = now + options_.asking + question_time() * 3;
   search->give_up = now + options_.search_timeout + question_time() * 5;
-  for (uint32_t number = 1; number <= proposer_.groups(); ++number) {
-    const GroupId group(number);
+  for (uint32_t number = 0; number < proposer_.groups(); ++number) {
+    // The groups take turns at going first, because one of them can fill a whole search.
+    const GroupId group(static_cast<uint32_t>(1 + (number + last_search_) % proposer_.groups()));
     const LocalRead here = proposer_.read_if_leader(group, ServiceId::kLock);
     const State* const state = typed<State>(here.machine);
     if (state == nullptr || !state->has_waits()) {
-      watched_.erase(group);
+      // A leader's state is also unreadable while a long command is paused.
+      const auto watched = watched_.find(group);
+      if (watched != watched_.end() &&
+          (state != nullptr || now - watched->second.read_at >= kUnreadableMax)) {
+        watched_.erase(watched);
+      }
       continue;
     }
     watch(group, *state, now);
@@ -333,6 +342,7 @@ void Detector::poll(Instant now) {
 
 void Detector::watch(GroupId group, const State& state, Instant now) {
   Watched& watched = watched_[group];
+  watched.read_at = now;
   std::vector<Ticket> tickets;
   state.tickets_after(watched.seen, tickets);
   for (const Ticket ticket : tickets) {
@@ -350,18 +360,30 @@ void Detector::watch(GroupId group, const State& state, Instant now) {
 
 void Detector::pick(GroupId group, const State& state, Instant now, Search& search) {
   Watched& watched = watched_.at(group);
-  for (; !watched.again.empty(); watched.again.pop_back()) {
-    watched.young.emplace_front(now, watched.again.back());
+  const auto has_room = [&search](size_t origins_max) {
+    return search.origins.size() < origins_max && search.first.edges() < limits::kLockGraphEdgesMax;
+  };
+  const auto add_origin = [&](Ticket ticket) {
+    WaitEdges edges;
+    const bool waits = state.edges_of(ticket, edges);
+    if (waits) {
+      search.origins.push_back({group, ticket, std::string(edges.who.owner)});
+      search.first.add(knot_wait(group, edges));
+    }
+    return waits;
+  };
+  // The waits behind a cycle repeat their searches, and must leave room for those of the cycle. All
+  // of them are in `old` too, so the others can be dropped.
+  for (const Ticket ticket : std::exchange(watched.again, {})) {
+    if (has_room(kOriginsMax / 2)) {
+      add_origin(ticket);
+    }
   }
   for (auto* const line : {&watched.young, &watched.old}) {
-    while (!line->empty() && line->front().first <= now && search.origins.size() < kOriginsMax &&
-           search.first.edges() < limits::kLockGraphEdgesMax) {
+    while (!line->empty() && line->front().first <= now && has_room(kOriginsMax)) {
       const Ticket ticket = line->front().second;
       line->pop_front();
-      WaitEdges edges;
-      if (state.edges_of(ticket, edges)) {
-        search.origins.push_back({group, ticket, std::string(edges.who.owner)});
-        search.first.add(knot_wait(group, edges));
+      if (add_origin(ticket)) {
         watched.old.emplace_back(now + options_.recheck, ticket);
       }
     }
@@ -549,10 +571,13 @@ void Detector::resolve() {
   std::set<std::string> stuck = knot.stuck();
   const uint64_t found = counts_.found;
   size_t work = 0;
-  std::span<const Begun> left = search->origins;
-  std::vector<Begun> unconfirmed;
-  for (; !left.empty() && work <= kResolvedEdgesMax; left = left.subspan(1)) {
-    const Begun& origin = left.front();
+  // The work limit may end this loop early, so it must not always begin with the same origins.
+  std::vector<Begun>& origins = search->origins;
+  if (knot.edges() * origins.size() > kResolvedEdgesMax) {
+    const auto first = static_cast<ptrdiff_t>(mix64(search->number) % origins.size());
+    std::ranges::rotate(origins, origins.begin() + first);
+  }
+  for (const Begun& origin : origins) {
     const uint64_t found_before = counts_.found;
     while (stuck.contains(origin.owner) && work <= kResolvedEdgesMax) {
       work += knot.edges();
@@ -571,12 +596,8 @@ void Detector::resolve() {
     // other owners. An incomplete search (`is_cut`) is not repeated, because the repetition would
     // be incomplete too.
     if (!search->is_cut && counts_.found == found_before && seemed.contains(origin.owner)) {
-      unconfirmed.push_back(origin);
+      search_again(origin);
     }
-  }
-  // If origins are left, the others must not go ahead of them again. They are rechecked later.
-  for (const Begun& origin : left.empty() ? std::span<const Begun>(unconfirmed) : left) {
-    search_again(origin);
   }
   counts_.unconfirmed += counts_.found == found ? 1 : 0;
 }

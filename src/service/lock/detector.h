@@ -199,6 +199,7 @@ class Detector final : public Companion, private AppliedListener {
   // Each entry has the time of the next search and the id (ticket) of the wait.
   struct Watched {
     Ticket seen = {};
+    Instant read_at = {};
     uint64_t wake_count = 0;  // State::wake_count(), as of the last poll
     std::deque<std::pair<Instant, Ticket>> young;
     std::deque<std::pair<Instant, Ticket>> old;  // already searched at least once

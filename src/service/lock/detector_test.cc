@@ -416,6 +416,31 @@ TEST_F(DetectorTest, a_lock_that_very_many_share_hides_no_cycle_of_others) {
   EXPECT_EQ(wait_of(3, "w"), "waiting");
 }
 
+TEST_F(DetectorTest, a_group_that_fills_every_search_hides_no_cycle_of_others) {
+  for (int n = 0; n < 1'300; ++n) {
+    (void)acquire(1, "s" + std::to_string(n), {"s", Mode::kPermits, 1, 1'000});
+  }
+  (void)acquire(2, "a", "x");
+  (void)acquire(3, "b", "y");
+  (void)acquire(3, "a", "y");
+  (void)acquire(2, "b", "x");
+  pass({});
+  run(Duration::seconds(1));
+  EXPECT_EQ(detector.counts().resolved, 1u);
+  EXPECT_LE(detector.counts().searches, 10u) << "the detector rests after a large search";
+}
+
+TEST_F(DetectorTest, long_commands_that_make_a_group_unreadable_do_not_restart_its_schedule) {
+  tie();
+  for (int pauses = 0; pauses < 10; ++pauses) {
+    groups.led_elsewhere.clear();
+    pass(Duration::millis(5));
+    groups.led_elsewhere = {GroupId(1), GroupId(2)};
+    pass(Duration::millis(5));
+  }
+  EXPECT_EQ(detector.counts().resolved, 1u);
+}
+
 // q waits for p9, which is last in a long queue. Each query is slow and reveals one more waiter.
 TEST_F(DetectorTest, a_search_that_takes_long_decides_with_what_it_knows) {
   groups.led_elsewhere = {GroupId(3)};
