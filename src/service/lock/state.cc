@@ -183,7 +183,7 @@ Status State::check_acquire(const Acquire& command, const Owner* owner) const {
   if (owner == nullptr && owners_.size() >= limits::kLockOwnersMax) {
     return Status(Code::kQuotaExceeded, "the group has reached its limit of owners");
   }
-  if (holds_ + command.items.size() > limits::kLockHoldsMax) {
+  if (holds_ + queued_ + command.items.size() > limits::kLockHoldsMax) {
     return Status(Code::kQuotaExceeded, "the group has reached its limit of locks");
   }
   const size_t held = owner == nullptr ? 0 : owner->held.size();
@@ -574,11 +574,13 @@ bool State::enqueue(Owner& owner, const WaitItem& item) {
   if (item.mode == Mode::kExclusive) {
     item.lock->exclusives.insert(key);
   }
+  ++queued_;
   return item.lock->queue.emplace(key, Queued{&owner, item.mode, item.permits}).second;
 }
 
 void State::dequeue(Owner& owner) {
   const QueueKey key = owner.wait.key();
+  queued_ -= owner.wait.items.size();
   for (const WaitItem& item : owner.wait.items) {
     const size_t removed = item.lock->queue.erase(key);
     ASSERT(removed == 1);
@@ -1012,18 +1014,17 @@ LockSummary summary_of(const Lock& lock) {
 }  // namespace
 
 // Returns the number of waiters ahead of the owner. Counting them takes linear time, so the count
-// is capped at limits::kLockShownMax.
+// is capped at limits::kLockShownMax. A new waiter is the last one, and needs no counting.
 uint64_t State::ahead_of(const Owner& owner) {
   uint64_t ahead = 0;
-  if (owner.wait.is_waiting()) {
-    for (const WaitItem& item : owner.wait.items) {
-      uint64_t here = 0;
-      for (auto at = item.lock->queue.begin();
-           at->first < owner.wait.key() && here < limits::kLockShownMax; ++at) {
-        ++here;
-      }
-      ahead = std::max(ahead, here);
+  for (const WaitItem& item : owner.wait.items) {
+    const auto& queue = item.lock->queue;
+    const uint64_t max = std::min(queue.size() - 1, limits::kLockShownMax);
+    uint64_t here = queue.rbegin()->first == owner.wait.key() ? max : 0;
+    for (auto at = queue.begin(); max > ahead && here < max && at->first < owner.wait.key(); ++at) {
+      ++here;
     }
+    ahead = std::max(ahead, here);
   }
   return ahead;
 }
@@ -1244,6 +1245,7 @@ void State::restore_begin() {
   owners_.clear();
   locks_.clear();
   holds_ = 0;
+  queued_ = 0;
   waiting_.clear();
   waiting_names_.clear();
   ended_.clear();
@@ -1346,12 +1348,15 @@ void State::check_invariants() const {
   ASSERT(touched_.empty());
   size_t holds = 0;
   size_t waits = 0;
+  size_t queued = 0;
   for (const auto& [key, owner] : owners_) {
     check_owner(owner);
+    queued += owner.wait.items.size();
     holds += owner.held.size();
     waits += owner.wait.is_waiting() ? 1 : 0;
   }
   ASSERT(holds == holds_ && waits == waiting_.size() && waits == waiting_names_.size());
+  ASSERT(queued == queued_);
   ASSERT(table_.size() == owners_.size() + holds_);
   ASSERT(due_.size() == owners_.size() + waiting_.size());
   size_t holders = 0;
@@ -1416,7 +1421,7 @@ size_t State::memory_bytes() const {
   return table_.memory_bytes() + due_.memory_bytes() +
          owners_.size() * (sizeof(Owner) + kNodeBytes) +
          locks_.size() * (sizeof(Lock) + kNodeBytes) + holds_ * (sizeof(Hold) + 2 * kNodeBytes) +
-         waiting_.size() * (sizeof(Queued) + 4 * kNodeBytes);
+         waiting_.size() * 3 * kNodeBytes + queued_ * (sizeof(Queued) + kNodeBytes);
 }
 
 }  // namespace quorate::service::lock

@@ -217,6 +217,9 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   Owners owners_;
   Locks locks_;
   size_t holds_ = 0;
+  // The total length of the queues. It counts toward limits::kLockHoldsMax, because one release can
+  // turn all these entries into holds.
+  size_t queued_ = 0;
   std::map<Ticket, Owner*> waiting_;
   std::multimap<std::string_view, Owner*> waiting_names_;  // waiting owners by name, across domains
   uint64_t wake_count_ = 0;
