@@ -72,6 +72,7 @@ void Run::stand_in_line(const Task& task, Shape& shape) {
   turns->second.insert(turns->second.end(), Turn::of(task.number, task.spec.expected));
   ++record->counts.waiting;
   ++shape.waiting;
+  shape.runs.insert(number);
   if (++waiting == 1) {
     stand();
   }
@@ -86,6 +87,7 @@ void Run::leave_line(const Task& task, Shape& shape) {
   }
   if (line->second.empty()) {
     lines.erase(line);
+    shape.runs.erase(number);
   }
   --record->counts.waiting;
   --shape.waiting;

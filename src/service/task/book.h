@@ -69,6 +69,7 @@ struct Shape {
   // Reference count: unfinished tasks, and aborted attempts whose processes have not exited yet.
   uint64_t tasks = 0;
   uint64_t waiting = 0;
+  std::set<RunNumber> runs = {};  // the runs of the waiting tasks
 };
 
 // Turn: the order in which the waiting tasks of a run start. The longest go first, so that no long

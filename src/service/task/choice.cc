@@ -47,65 +47,112 @@ bool others_could_run(const Pool& pool, const Run& run, const Worker& worker, co
   });
 }
 
-}  // namespace
+// A shape is a distinct set of task requirements, which many runs may share. The search first finds
+// the shapes that the worker satisfies, so that each is checked once instead of once per run.
+class Search {
+ public:
+  Search(const Book& book, const Worker& worker, uint64_t& steps)
+      : book_(book), pool_(*worker.pool), worker_(worker), steps_(steps) {
+    if (worker.record->draining || pool_.order.empty()) {
+      return;
+    }
+    for (const auto& [key, shape] : pool_.shapes) {
+      if (shape.waiting > 0 && could_fit(worker, shape.needs) &&
+          fits_now(pool_, worker, shape.needs)) {
+        fitting_.emplace_hint(fitting_.end(), key, &shape);
+      }
+      count(1 + key.size() / 32);
+    }
+  }
 
-std::optional<Choice> choose(const Book& book, const Worker& worker) {
-  const Pool& pool = *worker.pool;
-  if (worker.record->draining || pool.order.empty()) {
+  [[nodiscard]] std::optional<Choice> first() {
+    if (fitting_.empty()) {
+      return std::nullopt;
+    }
+    // A hash of the attempt counter serves as a random number that is the same on all replicas.
+    const uint64_t random = mix64(book_.totals().attempts);
+    const uint64_t skipped = random < kRandomPickThreshold ? random % pool_.order.size() : 0;
+    auto turn = std::next(pool_.order.begin(), static_cast<ptrdiff_t>(skipped));
+    count(skipped / 4);
+    for (size_t left = pool_.order.size(); left > 0; --left) {
+      if (const std::optional<Choice> choice = first_in(book_.runs().at(turn->run))) {
+        return choice;
+      }
+      turn = std::next(turn) == pool_.order.end() ? pool_.order.begin() : std::next(turn);
+    }
     return std::nullopt;
   }
-  // A shape is a distinct set of task requirements, which many runs may share. Find the shapes that
-  // this worker satisfies first, so that each is checked once instead of once per run.
-  std::map<std::string_view, const Shape*> fitting;
-  for (const auto& [key, shape] : pool.shapes) {
-    if (shape.waiting > 0 && could_fit(worker, shape.needs) &&
-        fits_now(pool, worker, shape.needs)) {
-      fitting.emplace_hint(fitting.end(), key, &shape);
-    }
-    book.yields().add(1 + key.size() / 32);
+
+  // Unlike first(), this function does not visit the runs that have no fitting shape.
+  [[nodiscard]] bool has_any() {
+    return std::ranges::any_of(fitting_, [this](const auto& entry) {
+      return std::ranges::any_of(entry.second->runs, [&](RunNumber number) {
+        const Run& run = book_.runs().at(number);
+        return run.stands && !is_unfit(run, worker_) &&
+               std::ranges::any_of(run.lines.at(entry.first), [&](const auto& turns) {
+                 return may_try(run, *entry.second, turns.first);
+               });
+      });
+    });
   }
-  const auto choose_in = [&](const Run& run) {
+
+ private:
+  void count(uint64_t steps) {
+    steps_ += steps;
+    book_.yields().add(steps);
+  }
+
+  // A failed task is retried on the same worker only if no other worker could run it.
+  [[nodiscard]] bool may_try(const Run& run, const Shape& shape, std::string_view avoided) {
+    if (avoided != worker_.name) {
+      count(1);
+      return true;
+    }
+    count(std::min(pool_.workers.size(), limits::kTaskOthersSeenMax));
+    return !others_could_run(pool_, run, worker_, shape.needs);
+  }
+
+  [[nodiscard]] std::optional<Choice> first_in(const Run& run) {
     std::optional<Turn> first;
     Choice choice = {.run = run.number};
     for (const auto& [key, line] : run.lines) {
-      book.yields().add(2);
-      const auto found = fitting.find(key);
-      if (found == fitting.end() || is_unfit(run, worker)) {
+      count(2);
+      const auto found = fitting_.find(key);
+      if (found == fitting_.end() || is_unfit(run, worker_)) {
         continue;
       }
-      const Shape* const shape = found->second;
       for (const auto& [avoided, turns] : line) {
-        // A failed task is retried on the same worker only if no other worker could run it.
-        const bool may_try =
-            avoided != worker.name || !others_could_run(pool, run, worker, shape->needs);
-        if (may_try && (!first.has_value() || *turns.begin() < *first)) {
+        if (may_try(run, *found->second, avoided) &&
+            (!first.has_value() || *turns.begin() < *first)) {
           first = *turns.begin();
-          choice = {run.number, first->task, shape, avoided.empty()};
+          choice = {run.number, first->task, found->second, avoided.empty()};
         }
       }
     }
     return first.has_value() ? std::optional(choice) : std::nullopt;
-  };
-  // A hash of the attempt counter serves as a random number that is the same on all replicas.
-  const uint64_t random = mix64(book.totals().attempts);
-  const uint64_t skipped = random < kRandomPickThreshold ? random % pool.order.size() : 0;
-  auto turn = std::next(pool.order.begin(), static_cast<ptrdiff_t>(skipped));
-  for (size_t left = fitting.empty() ? 0 : pool.order.size(); left > 0; --left) {
-    if (const std::optional<Choice> choice = choose_in(book.runs().at(turn->run))) {
-      return choice;
-    }
-    turn = std::next(turn) == pool.order.end() ? pool.order.begin() : std::next(turn);
   }
-  return std::nullopt;
+
+  const Book& book_;
+  const Pool& pool_;
+  const Worker& worker_;
+  uint64_t& steps_;
+  std::map<std::string_view, const Shape*> fitting_;
+};
+
+}  // namespace
+
+std::optional<Choice> choose(const Book& book, const Worker& worker, uint64_t& steps) {
+  return Search(book, worker, steps).first();
 }
 
-// Returns true if a waiting task could be leased to the worker. Thousands of idle workers may be
-// checked after each log entry, so a negative result is cached until the pool changes.
+// Thousands of idle workers may be checked after each log entry, so a negative result is cached
+// until the pool changes.
 bool has_work(const Book& book, const Worker& worker) {
   if (worker.idle_at == worker.pool->changes) {
     return false;
   }
-  const bool has_any = choose(book, worker).has_value();
+  uint64_t steps = 0;
+  const bool has_any = Search(book, worker, steps).has_any();
   worker.idle_at = has_any ? 0 : worker.pool->changes;
   return has_any;
 }

@@ -29,7 +29,8 @@ struct NewLeases {
 // Returns the task that the worker should run next, if any. Tasks are submitted in sets called
 // runs, which are searched in scheduling order (Pool::order) for a task that fits the worker.
 // Occasionally the search starts at a random run, so that runs of low priority do not starve.
-[[nodiscard]] std::optional<Choice> choose(const Book& book, const Worker& worker);
+// Adds the work of the search to `steps`.
+[[nodiscard]] std::optional<Choice> choose(const Book& book, const Worker& worker, uint64_t& steps);
 // Returns true if choose() would find a task for the worker.
 [[nodiscard]] bool has_work(const Book& book, const Worker& worker);
 // Returns a batch of at most `max` tasks that the worker can run in one process. The batch has the

@@ -10,9 +10,11 @@ namespace {
 
 class TaskChoice : public TaskParts {
  protected:
-  TaskNumber chosen_for(const Worker& one) const {
-    return choose(book, one).value_or(Choice()).task;
+  TaskNumber chosen_for(const Worker& one) {
+    return choose(book, one, steps).value_or(Choice()).task;
   }
+
+  uint64_t steps = 0;
 };
 
 TEST_F(TaskChoice, unknown_durations_go_first_and_then_the_longest_that_fits) {
@@ -24,7 +26,7 @@ TEST_F(TaskChoice, unknown_durations_go_first_and_then_the_longest_that_fits) {
   lease(run, unknown, worker);
   EXPECT_EQ(chosen_for(worker), longer);
   lease(run, longer, worker);
-  EXPECT_FALSE(choose(book, worker).has_value());
+  EXPECT_FALSE(choose(book, worker, steps).has_value());
 }
 
 TEST_F(TaskChoice, a_task_returns_to_the_worker_on_which_it_failed_only_if_no_other_could_run_it) {
@@ -51,7 +53,7 @@ TEST_F(TaskChoice, a_batch_ends_at_another_family) {
   for (const std::string_view family : {"a", "a", "a", "b", "a"}) {
     add(run, {.family = family, .expected = Duration::millis(1)});
   }
-  const Choice choice = *choose(book, worker);
+  const Choice choice = *choose(book, worker, steps);
   EXPECT_EQ(batch_of(book, choice, 10).size(), 3u);
   EXPECT_EQ(batch_of(book, choice, 2).size(), 2u);
 }

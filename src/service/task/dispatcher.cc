@@ -69,10 +69,11 @@ Result<NewLeases> Dispatcher::lease_tasks(const Take& command, const ApplyContex
   std::vector<Attempt> given;
   std::set<RunNumber> runs;
   size_t bytes = 0;
-  for (uint64_t seen = 0; given.size() < command.limit && bytes < limits::kScanBytesMax &&
-                          seen < limits::kTaskShapesSeenMax;
+  for (uint64_t seen = 0;
+       given.size() < command.limit && bytes < limits::kScanBytesMax &&
+       seen < limits::kTaskShapesSeenMax && search_steps_ < limits::kTaskSearchStepsMax;
        seen += pool.shapes.size()) {
-    const std::optional<Choice> choice = choose(book_, *worker);
+    const std::optional<Choice> choice = choose(book_, *worker, search_steps_);
     if (!choice.has_value()) {
       break;
     }
@@ -118,16 +119,18 @@ void Dispatcher::push(std::string_view pool_name, const ApplyContext& context) {
   });
   uint64_t left = limits::kTaskPushMax;
   uint64_t seen = 0;
-  for (auto at = pool.rooms.begin(); at != pool.rooms.end() && left > 0 &&
-                                     seen < limits::kTaskShapesSeenMax && !pool.order.empty();
+  for (auto at = pool.rooms.begin();
+       at != pool.rooms.end() && left > 0 && seen < limits::kTaskShapesSeenMax &&
+       !pool.order.empty() && search_steps_ < limits::kTaskSearchStepsMax;
        seen += pool.shapes.size()) {
     const Room room = *at;
     Worker& worker = *book_.find_worker(pool_name, room.worker);
     if (worker.cpu_free() == 0 && !has_light) {
       return;  // the workers are sorted, so the rest have no free processor either
     }
-    const std::optional<Choice> choice =
-        worker.batches.size() < limits::kTaskHeldMax ? choose(book_, worker) : std::nullopt;
+    const std::optional<Choice> choice = worker.batches.size() < limits::kTaskHeldMax
+                                             ? choose(book_, worker, search_steps_)
+                                             : std::nullopt;
     if (!choice.has_value()) {
       ++at;
       continue;

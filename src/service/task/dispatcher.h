@@ -33,6 +33,8 @@ class Dispatcher {
   Dispatcher(Table& table, Due& due, Book& book, Tasks& tasks, Runs& runs)
       : table_(table), due_(due), book_(book), tasks_(tasks), runs_(runs) {}
 
+  // Must be called before each command, to renew its budget (limits::kTaskSearchStepsMax).
+  void begin() { search_steps_ = 0; }
   Answer run(const Register& command, const ApplyContext& context);
   Answer run(const Return& command, const ApplyContext& context);
   Answer run(const Report& command, const ApplyContext& context);
@@ -74,6 +76,7 @@ class Dispatcher {
   Tasks& tasks_;
   Runs& runs_;
   LostWorkers lost_workers_;
+  uint64_t search_steps_ = 0;
 };
 
 }  // namespace quorate::service::task

@@ -68,6 +68,9 @@ inline constexpr uint64_t kTaskStepMax = 1'000;
 // The maximum number of times that one command checks task requirements (a Shape) against a worker.
 // At the limit the command stops assigning tasks, and the worker gets more with its next Take.
 inline constexpr uint64_t kTaskShapesSeenMax = 20'000;
+// The same for the steps of the scheduler's searches, which grow with the number of runs that a
+// worker cannot serve. The limit is worth a few tenths of a second.
+inline constexpr uint64_t kTaskSearchStepsMax = 2'000'000;
 // A failed task is retried on another worker if possible. This is the maximum number of workers
 // that are examined to find one.
 inline constexpr size_t kTaskOthersSeenMax = 256;
