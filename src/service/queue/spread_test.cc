@@ -159,6 +159,24 @@ TEST_F(QueueSpreadTest, a_node_that_lags_does_not_show_one_partition_as_the_whol
   lags(Partitions{"q"}, [](const Places& places) { EXPECT_EQ(places.partitions.size(), 3u); });
 }
 
+TEST_F(QueueSpreadTest, the_partitions_share_the_size_limit_of_a_peek) {
+  make();
+  const std::string body(200'000, 'x');
+  for (int each = 0; each < 90; ++each) {
+    ASSERT_TRUE(call(Produce{"q", {{.body = body}}}).ok());
+  }
+  size_t seen = 0;
+  Peek peek = {.queue = "q", .limit = 100};
+  for (bool more = true; more;) {
+    const Result<MessagePage> page = call(peek);
+    EXPECT_LE(page->messages.size() * body.size(), limits::kScanBytesMax);
+    seen += page->messages.size();
+    peek.after = page->messages.back().id;
+    more = page->more;
+  }
+  EXPECT_EQ(seen, 90u);
+}
+
 TEST_F(QueueSpreadTest, messages_of_a_key_stay_in_order_and_all_are_delivered) {
   make();
   Produce produce{"q", {}};

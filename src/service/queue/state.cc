@@ -978,7 +978,7 @@ Answer State::answer(const Peek& query) const {
   const Kind kind = query.dead ? Kind::kDead : Kind::kMessage;
   const std::string prefix = prefix_of(kind, queue->record.number);
   MessagePage page;
-  size_t bytes = 0;
+  size_t bytes = 0;  // an estimate for the page that is merged from all partitions
   for (Table::Cursor at =
            table_.at_or_after(key_of(kind, queue->record.number, query.after.next()));
        at.valid() && at.key().starts_with(prefix); at.next()) {
@@ -989,7 +989,7 @@ Answer State::answer(const Peek& query) const {
                           (kind == Kind::kDead ? parse_dead(at.record(), course, message)
                                                : parse(at.record(), message));
     ASSERT(is_whole);
-    bytes += at.record().size() + message.spilled.bytes;
+    bytes += (at.record().size() + message.spilled.bytes) * queue->record.settings.partitions;
     if (page.messages.size() == max || (!page.messages.empty() && bytes > limits::kScanBytesMax)) {
       page.more = true;
       break;
