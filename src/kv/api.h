@@ -52,6 +52,7 @@ struct WriteOptions {
   // rejects the request if that version is stale (state/routing.h). Only the cache service sets
   // this field.
   Routing routing = {};
+  bool is_internal = false;  // see state::Command::is_internal
 };
 
 // A write-back cache uses fencing tokens so that a keyspace rejects late writes of a former leader.
@@ -346,7 +347,8 @@ class Api {
                        .body = command.bytes,
                        .timeout = options.timeout,
                        .key = options.key,
-                       .level = command.level},
+                       .level = command.level,
+                       .is_internal = options.is_internal},
                       [done = std::forward<F>(done)](const Status& status, std::string_view answer,
                                                      const Origin& origin) mutable {
                         done(result_of<T>(status, answer), origin);

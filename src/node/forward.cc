@@ -93,6 +93,7 @@ std::unique_ptr<Forwarded> to_forward(const state::Command& command, Instant dea
   request->sequence = command.sequence;
   request->key = command.key;
   request->level = command.level;
+  request->is_internal = command.is_internal;
   request->body = std::string(command.body);
   request->deadline = deadline;
   request->done = std::move(done);
@@ -107,6 +108,7 @@ std::unique_ptr<Forwarded> to_forward(ForwardKind kind, const state::Query& quer
   request->service = query.service;
   request->mode = query.mode;
   request->user = query.user;
+  request->is_internal = query.is_internal;
   request->body = std::string(query.body);
   request->deadline = deadline;
   request->done = std::move(done);
@@ -256,7 +258,7 @@ void Targets::learn(GroupId group, NodeId asked, NodeId leader) {
 }
 
 void Forwarder::start(std::unique_ptr<Forwarded> request) {
-  if (parked() >= limits::kPendingRequestsMax) {
+  if (parked() >= limits::kPendingRequestsMax && !request->is_internal) {
     end(*request, Status(Code::kResourceExhausted, "too many requests are waiting for a leader"));
   } else if (request->kind == ForwardKind::kCommand &&
              (has_line(request->group) || routes_.outcome_open(request->group))) {
@@ -276,6 +278,10 @@ void Forwarder::take_back(std::unique_ptr<Forwarded> request, bool first) {
 
 Forwarder::AttemptResult Forwarder::attempt_once(std::unique_ptr<Forwarded>& request) {
   ++request->attempts;
+  if (const Status status = routes_.check_attempt(*request); !status.ok()) {
+    request->done(status, {}, {request->group, {}, {}, self_});
+    return AttemptResult::kTaken;
+  }
   if (routes_.serve_here(*request)) {
     return AttemptResult::kTaken;
   }
@@ -570,6 +576,9 @@ void Repeater::start(std::unique_ptr<Forwarded> request) {
 void Repeater::send(uint32_t number) {
   Slot& slot = slots_[number];
   Forwarded& request = *slot.request;
+  if (const Status status = routes_.check_attempt(request); !status.ok()) {
+    return refuse(number, status);
+  }
   ++request.attempts;
   request.sequence = state::SlotUse{number, slot.generation, request.in_doubt}.sequence();
   const NodeId leader = routes_.leader_of(request.group);

@@ -86,7 +86,8 @@ struct Forwarded {
   // While the leader is uncertain, only the first queued command of a group is sent, as a "probe".
   // This field is the id of that probe, or zero if the request is not a probe.
   uint64_t probe = 0;
-  bool in_doubt = false;  // an earlier attempt may have been applied; see put_in_doubt()
+  bool is_internal = false;  // see state::Command::is_internal; not sent to other nodes
+  bool in_doubt = false;     // an earlier attempt may have been applied; see put_in_doubt()
 };
 
 // These build a Forwarded that owns a copy of the command's or query's body.
@@ -123,6 +124,8 @@ class ForwardRoutes {
   // Serves the request on this node if possible. If not, returns false and does not modify
   // `request`.
   [[nodiscard]] virtual bool serve_here(Forwarded& request) = 0;
+  // Returns an error if the request must fail instead of being sent or served now.
+  [[nodiscard]] virtual Status check_attempt(const Forwarded&) const { return {}; }
   // outcome_open() returns true if this node has lost the group's leadership and does not yet know
   // whether its last proposals were committed. Those proposals may need a retry, so later commands
   // should wait to keep the order. If a later command is forwarded anyway, overtake() is called,

@@ -39,6 +39,8 @@ struct Command {
   Duration timeout = Duration::seconds(10);
   CommandKey key = {};  // none: not deduplicated by key
   uint8_t level = 0;    // the format level that the command needs; see kFormatLevel
+  // True if the node needs the command for its own work, so that no client's rights are involved.
+  bool is_internal = false;
 };
 
 enum class Consistency : uint8_t {
@@ -75,6 +77,7 @@ struct Query {
   Duration timeout = Duration::seconds(10);
   // If reads queue up, each user gets an equal share. See user_hash_of().
   uint32_t user = 0;
+  bool is_internal = false;  // see Command::is_internal
 };
 
 // Direct read access to a local state machine. It is valid only on this thread, and only until the

@@ -67,8 +67,8 @@ void KeyspaceBacking::read(kv::KeyspaceId keyspace, std::string_view key, Loaded
 }
 
 void KeyspaceBacking::save(const Access& access, const Value& value, Saved done) {
-  const kv::WriteOptions options{.fence = fence_for(access.number),
-                                 .routing = access.region.routing()};
+  const kv::WriteOptions options{
+      .fence = fence_for(access.number), .routing = access.region.routing(), .is_internal = true};
   if (!value.found) {
     keys_.write(
         kv::Delete{.keyspace = access.region.keyspace, .key = access.key}, options,
