@@ -230,15 +230,14 @@ void BlockedPop::end(const Status& status, std::string_view reply) {
   if (timer_ != env::TimerId::kNone) {
     parts_.backend.timer.cancel(timer_);
   }
-  const WaitQueues::Pops successors = parts_.queues.leave(group(), positions_);
-  done_(status, reply);
   // Each new element wakes only one blocked command. This command may have been woken for an
   // element that it did not take, so wake the next command on each key. That is unnecessary if this
   // command was stopped, as by a timeout, and none of its keys changed.
-  if (stop_ == Stop::kNone || !changed_at_.none()) {
-    for (const std::shared_ptr<BlockedPop>& successor : successors) {
-      successor->retry(false);
-    }
+  const bool wakes_others = stop_ == Stop::kNone || !changed_at_.none();
+  const WaitQueues::Pops successors = parts_.queues.leave(group(), positions_, wakes_others);
+  done_(status, reply);
+  for (const std::shared_ptr<BlockedPop>& successor : successors) {
+    successor->retry(false);
   }
 }
 
@@ -264,15 +263,19 @@ WaitQueues::Positions WaitQueues::join(BlockedPop& pop, kv::KeyspaceId keyspace,
     }
   }
   ++groups_[pop.group()].pops;
+  positions_ += positions.size();
   return positions;
 }
 
-WaitQueues::Pops WaitQueues::leave(GroupId group, const Positions& positions) {
+WaitQueues::Pops WaitQueues::leave(GroupId group, const Positions& positions, bool wakes_others) {
   Pops successors;
+  positions_ -= positions.size();
   for (const auto& [entry, position] : positions) {
     Queue& queue = entry->second;
     queue.erase(position);
-    const auto next = std::ranges::find(queue, BlockedPop::State::kWaiting, &BlockedPop::state);
+    const auto next =
+        wakes_others ? std::ranges::find(queue, BlockedPop::State::kWaiting, &BlockedPop::state)
+                     : queue.end();
     if (next != queue.end()) {
       successors.push_back((*next)->shared_from_this());
     }
@@ -424,7 +427,7 @@ void UnackedPops::send_release(GroupId group, const std::vector<std::string>& po
     const auto begin = at;
     at += std::min<ptrdiff_t>(pop_ids.end() - at, limits::kExpireItemsMax);
     backend_.kv.send_control(group, kv::Release{{begin, at}, puts_back},
-                             {.session = state::kOwnSession},
+                             {.session = state::kOwnSession, .is_internal = true},
                              [](const Result<kv::Settled>&, const state::Origin&) {});
   }
 }

@@ -110,12 +110,19 @@ class WaitQueues final : private Feed::Listener {
   explicit WaitQueues(Feed& feed) : feed_(feed) {}
   ~WaitQueues() override;
 
+  // Returns false if this node has no room for a command with so many keys. A few keys always fit.
+  // The limit bounds the memory, and the time for which simultaneous timeouts block the event loop.
+  [[nodiscard]] bool has_room(size_t keys) const {
+    constexpr size_t kFewKeys = 64;
+    constexpr size_t kPositionsMax = 500'000;
+    return keys <= kFewKeys || positions_ + keys <= kPositionsMax;
+  }
   // Appends the command to the queue of each key that it reads.
   [[nodiscard]] Positions join(BlockedPop& pop, kv::KeyspaceId keyspace,
                                const redis::KeyUses& uses);
-  // Removes a command from its queues. Returns the first waiting command that remains in each of
-  // them, so that the caller can wake those.
-  [[nodiscard]] Pops leave(GroupId group, const Positions& positions);
+  // Removes a command from its queues. If `wakes_others` is set, returns the first waiting command
+  // that remains in each of them, so that the caller can wake those.
+  [[nodiscard]] Pops leave(GroupId group, const Positions& positions, bool wakes_others);
   // Subscribes to the group's changes after the revision `after`, unless this node is subscribed
   // already. Returns the revision from which the subscription reports changes. If that is later
   // than `after`, the caller may have missed a change, and must retry.
@@ -138,6 +145,7 @@ class WaitQueues final : private Feed::Listener {
 
   Feed& feed_;
   Queues queues_;
+  size_t positions_ = 0;  // the total length of queues_
   std::map<GroupId, Group> groups_;
 };
 

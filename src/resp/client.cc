@@ -161,7 +161,9 @@ Session::Taken Client::dispatch(Table::Entry& entry, Arguments arguments) {
       break;
     case Routing::kExclusive: action.start(*this, arguments, begin(Order::kExclusive)); break;
     case Routing::kBlocking:
-      if (options_.are_default()) {
+      if (!context_.wait_queues.has_room(uses_.size())) {
+        refuse("BUSY clients are blocked on too many keys on this node; name at most 64 keys");
+      } else if (options_.are_default()) {
         block(*entry.command, arguments, route);
       } else {
         send_alone(entry, arguments, route);

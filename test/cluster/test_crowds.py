@@ -15,7 +15,8 @@ import redis
 from cluster import IS_SANITIZED, STEADY, Cluster
 from redis_random import Connection, encoded
 from test_bombs import most_resident, resident
-from test_redis_attacks import BLOCKED_SECONDS_MAX, EXTRA_BYTES_MAX, SECONDS_MAX, longest_block
+from test_redis_attacks import (BLOCKED_SECONDS_MAX, EXTRA_BYTES_MAX, SECONDS_MAX, longest_block,
+                                loop_seconds)
 
 pytestmark = pytest.mark.soak
 SCENARIOS = {}
@@ -102,6 +103,17 @@ def a_release_that_grants_half_a_million_locks(api):
 
 
 @scenario
+def waiters_for_more_locks_than_a_group_can_hold(api):
+    api.acquire("holder", *(exclusive(f"g{number}") for number in range(4)))
+    for number in range(15_625):
+        api.acquire(f"waiter{number}", shared(f"g{number % 4}"),
+                    *(shared(f"{number}-{more}") for more in range(63)),
+                    status=200 if number < 15_624 else 507)
+    yield
+    api.call("DELETE", "lock-owners/holder")
+
+
+@scenario
 def listing_locks_whose_holders_wait_in_long_queues(api):
     crowded = [f"w{number}" for number in range(64)]
     api.acquire("holder", *map(exclusive, crowded))
@@ -156,6 +168,30 @@ def a_user_who_opens_hundreds_of_consoles(api):
 
 
 @scenario
+def a_thousand_clients_that_queue_for_the_same_locks(api):
+    yield
+    begun = loop_seconds(api.node)
+    for number in range(1_500):
+        api.acquire(f"o{number}", *(exclusive(f"l{more}") for more in range(64)))
+    assert IS_SANITIZED or loop_seconds(api.node) - begun < 3
+
+
+@scenario
+def blocked_pops_on_thousands_of_keys_that_time_out_together(api):
+    request = encoded([[b"blpop", *(b"%d" % number for number in range(30_000)), b"3"]])
+    with contextlib.ExitStack() as stack:
+        links = [stack.enter_context(socket.create_connection(("127.0.0.1", api.node.resp)))
+                 for _ in range(100)]
+        for link in links:
+            link.sendall(request[:-1])
+        time.sleep(1)
+        yield
+        for link in links:
+            link.sendall(request[-1:])
+        assert {link.recv(5) for link in links} == {b"*-1\r\n", b"-BUSY"}
+
+
+@scenario
 def a_worker_that_fits_only_the_last_of_many_runs(api):
     for number in range(20_000):
         api.call("POST", f"runs/r{number}/tasks", priority=9,
@@ -165,6 +201,24 @@ def a_worker_that_fits_only_the_last_of_many_runs(api):
     instance = api.call("PUT", "workers/w", cpu=100)["instance"]
     yield
     assert len(api.call("POST", "workers/w/take", instance=instance, limit=20)["tasks"]) == 20
+
+
+@scenario
+def workers_that_take_a_thousand_tasks_behind_the_largest_number_of_runs(api):
+    for number in range(99_000):
+        api.call("POST", f"runs/r{number}/tasks", priority=9,
+                 tasks=[{"name": "t", "labels": ["nobody"]}])
+    instance = api.call("PUT", "workers/w", cpu=1_000)["instance"]
+    with contextlib.ExitStack() as stack:
+        for number in range(200):
+            idle = api.call("PUT", f"workers/idle{number}", cpu=1)
+            link = stack.enter_context(contextlib.closing(Api(api.node).link))
+            link.request("POST", f"/v1/workers/idle{number}/take",
+                         json.dumps({"instance": idle["instance"], "wait": "60s"}))
+        yield
+        api.call("POST", "runs/last/tasks", priority=0,
+                 tasks=[{"name": f"t{number}"} for number in range(1_000)])
+        assert api.call("POST", "workers/w/take", instance=instance, limit=1_000)["tasks"]
 
 
 @scenario
