@@ -42,6 +42,13 @@ bool within(std::string_view begin, std::string_view end, std::string_view prefi
   return !end.empty() && end <= after;
 }
 
+bool includes(const Caller::Grant& outer, const Caller::Grant& inner) {
+  return (outer.service == Caller::kEveryService || outer.service == inner.service) &&
+         (outer.every_scope || (!inner.every_scope && outer.scope == inner.scope)) &&
+         inner.prefix.starts_with(outer.prefix) && (inner.rights & ~outer.rights) == 0 &&
+         (outer.denied & ~inner.denied) == 0;
+}
+
 }  // namespace
 
 bool Caller::may(uint8_t wanted, Place place, std::string_view name) const {
@@ -92,7 +99,8 @@ std::vector<const Caller::Grant*> Caller::grants_in(Place place) const {
 
 bool Caller::keeps_grants_of(const Caller& earlier) const {
   return this == &earlier || std::ranges::all_of(earlier.grants_, [this](const Grant& grant) {
-           return std::ranges::find(grants_, grant) != grants_.end();
+           return std::ranges::any_of(grants_,
+                                      [&grant](const Grant& own) { return includes(own, grant); });
          });
 }
 

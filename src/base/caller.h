@@ -74,7 +74,7 @@ class Caller {
   // True if the caller may manage the cluster itself: members, users, and everything else that
   // belongs to no single service.
   [[nodiscard]] bool administers() const;
-  // True if this caller still has each grant that the same user had in an earlier check.
+  // True if this caller still has each grant that the same user had earlier, or a wider one.
   [[nodiscard]] bool keeps_grants_of(const Caller& earlier) const;
 
  private:

@@ -63,6 +63,20 @@ TEST(caller, a_range_is_allowed_when_every_name_of_it_is) {
   EXPECT_TRUE(ada().may_range(rights::kRead, {kKv, 7}, "", ""));
 }
 
+TEST(caller, a_grant_is_kept_only_if_another_one_is_at_least_as_wide) {
+  const auto keeps = [](Caller::Grant grant) {
+    return Caller("ada", {grant})
+        .keeps_grants_of(Caller("ada", {{kKv, false, 7, "ab", rights::kRead}}));
+  };
+  EXPECT_TRUE(keeps({kKv, false, 7, "ab", rights::kRead}));
+  EXPECT_TRUE(keeps({Caller::kEveryService, true, 0, "a", rights::kAll}));
+  EXPECT_FALSE(keeps({kQueue, false, 7, "ab", rights::kRead}));
+  EXPECT_FALSE(keeps({kKv, false, 8, "ab", rights::kRead}));
+  EXPECT_FALSE(keeps({kKv, false, 7, "abc", rights::kRead}));
+  EXPECT_FALSE(keeps({kKv, false, 7, "ab", rights::kWrite}));
+  EXPECT_FALSE(keeps({kKv, false, 7, "ab", rights::kRead, rights::kDangerous}));
+}
+
 TEST(caller, only_an_admin_of_every_service_and_name_administers) {
   EXPECT_FALSE(ada().administers());
   EXPECT_FALSE(Caller("bob", {{0, true, 0, "x", rights::kAll}}).administers());

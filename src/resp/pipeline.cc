@@ -132,13 +132,24 @@ void Pipeline::begin_batch() {
 // batch is sent later. If the rights were revoked, the connection is closed, as Redis does when a
 // user is deleted.
 bool Pipeline::confirm_rights() {
+  // The caller of start() has just checked the rights, so only a retry needs a check.
+  const bool is_started = sent_.tickets.empty();
+  if (is_started && deadline_ == Instant::never()) {
+    revocations_ = scope_.revocations();
+    return true;
+  }
   scope_.recheck();
   if (scope_.is_checking()) {
     state_ = State::kPaused;
     scope_.when_current([this] { send_later({}); });
     return false;
   }
-  if (std::exchange(sent_.permitted_at, scope_.checked_at()) == scope_.checked_at()) {
+  if (is_started && revocations_ != scope_.revocations()) {
+    connection_.close();
+    on_failure(Status(Code::kPermissionDenied, "the user's rights have changed"));
+    return false;
+  }
+  if (is_started || std::exchange(sent_.permitted_at, scope_.checked_at()) == scope_.checked_at()) {
     return true;
   }
   std::vector<std::string_view> words;
@@ -167,7 +178,7 @@ void Pipeline::send() {
     return connection_.notify_on_progress([this] { send_later({}); });
   }
   state_ = State::kSent;
-  if (backend_.gate != nullptr && !sent_.tickets.empty() && !confirm_rights()) {
+  if (backend_.gate != nullptr && !confirm_rights()) {
     return;
   }
   if (deadline_ == Instant::never()) {

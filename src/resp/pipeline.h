@@ -117,7 +117,8 @@ class Pipeline {
   Batch next_;
   std::vector<Batch> started_;  // batches from start() that wait until sent_ is answered
   int64_t retries_ = 0;
-  Instant deadline_;                  // when to stop retrying; never() before the first attempt
+  uint64_t revocations_ = 0;  // Scope::revocations() at the first attempt of a batch from start()
+  Instant deadline_;          // when to stop retrying; never() before the first attempt
   bool uses_other_protocol_ = false;  // sent_ is being retried with the other RESP version
 };
 

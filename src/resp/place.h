@@ -35,6 +35,12 @@ struct Place {
                      {origin.group, connection->begun_at(ticket), subject}, result.status());
     }
   }
+  // Undoes Client::begin_wait(). If this wait was cancelled, the client may be in its next one.
+  void end_wait() const {
+    if (connection->is_awaited(ticket)) {
+      client().end_wait();
+    }
+  }
   [[nodiscard]] Client& client() const { return client_of(*connection); }
 };
 

@@ -134,7 +134,7 @@ void start_verb(Client& client, Arguments arguments, Ticket ticket) {
                    place.report_if_timed_out(said, origin, Subject::kService);
                  }
                  if (verb.may_wait) {
-                   place.client().end_wait();
+                   place.end_wait();
                  }
                  answer(place, verb, said);
                });

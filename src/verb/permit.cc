@@ -6,7 +6,8 @@
 namespace quorate::verb {
 
 Status not_permitted(const Caller& caller, std::string_view verb, std::string_view name) {
-  std::string text = caller.name() + " may not call " + std::string(verb);
+  std::string text = (caller.name().empty() ? "this client" : caller.name()) + " may not call " +
+                     std::string(verb);
   if (!name.empty() && is_plain_text(name)) {
     text += " on '" + std::string(name) + "'";
   }

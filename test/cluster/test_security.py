@@ -410,11 +410,7 @@ def test_open_connections_lose_the_rights_of_their_user(directory, root_token, c
         admin.rpush("app/jobs", "secret")
         assert waiting.readline().startswith(b"-NOPERM")
         assert admin.llen("app/jobs") == 1
-        tracking.write(b"GET app/1\r\n")
-        assert any(line.startswith(b"-NO") for line in iter(tracking.readline, b""))
-        admin.set("app/secret", "x")
-        tracking.write(b"GET app/1\r\n")
-        assert tracking.readline().startswith(b"-NO")
+        tracking.read()  # returns once the node has closed the connection
 
 
 def test_a_grant_may_name_each_service_that_there_is(directory, root_token):

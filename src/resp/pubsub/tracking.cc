@@ -245,6 +245,9 @@ void Tracking::tick() {
   if (has_timer_) {
     for (const auto& [id, tracker] : trackers_) {
       tracker.scope().recheck();
+      if (tracker.has_lost_rights()) {
+        backend_.timer.defer([owner = tracker.connection().shared_from_this()] { owner->close(); });
+      }
     }
     backend_.run_after(kTrackingTick, [this] { tick(); });
     return;

@@ -52,7 +52,14 @@ class Tracker {
   };
 
   Tracker(Connection& connection, Scope& scope)
-      : connection_(connection), scope_(scope), keyspace_(scope.keyspace()) {}
+      : connection_(connection),
+        scope_(scope),
+        keyspace_(scope.keyspace()),
+        revocations_(scope.revocations()) {}
+
+  // True if the user has lost a grant. The connection must then be closed, because even an
+  // invalidation without a key would reveal when a tracked key changes.
+  [[nodiscard]] bool has_lost_rights() const { return revocations_ != scope_.revocations(); }
 
   void set_options(Options options);
   // Records a CLIENT CACHING, which applies to the next read. A connection numbers its commands,
@@ -116,6 +123,7 @@ class Tracker {
   Connection& connection_;
   Scope& scope_;
   const kv::KeyspaceId keyspace_;
+  const uint64_t revocations_;  // Scope::revocations() when tracking began
   Options options_;
   State state_ = State::kIdle;
   bool has_lost_target_ = false;

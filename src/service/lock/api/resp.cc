@@ -162,7 +162,7 @@ void take_lock(const Place& place, const V& verb) {
       locks.call(verb, call_options(place.client()),
                  [place, ended](const Result<lock::Acquired>& acquired, const state::Origin&) {
                    *ended = true;
-                   place.client().end_wait();
+                   place.end_wait();
                    place.finish([&](Reply& reply) {
                      if (acquired.ok()) {
                        reply.integer(static_cast<int64_t>(acquired->token.value()));
@@ -176,7 +176,7 @@ void take_lock(const Place& place, const V& verb) {
   if (!*ended) {
     place.client().begin_wait([&locks, wait, place] {
       locks.give_up(wait);
-      place.fail("UNAVAILABLE the wait was cancelled");
+      place.fail(Status(Code::kUnknownOutcome, "the wait was cancelled"));
     });
   }
 }
@@ -406,7 +406,7 @@ void start_call(Client& client, Arguments arguments, Ticket ticket) {
   const auto done = [place, ended, own = std::move(own)](const Result<verb::Printable>& answer,
                                                          const state::Origin&) {
     *ended = true;
-    place.client().end_wait();
+    place.end_wait();
     place.finish([&](Reply& reply) {
       if (!answer.ok()) {
         return write_refusal(answer.status(), reply);
