@@ -63,6 +63,15 @@ bool changes_cluster(const LiveExchange& exchange) {
          !route->text.reads && !route->text.is_routine && exchange.request().method != Method::kGet;
 }
 
+// Returns an error if the node's present state does not allow an administrative request.
+Status check_administration(const listener::Gate& gate, const LiveExchange& exchange) {
+  const bool changes = changes_cluster(exchange);
+  if (changes || exchange.route()->text.exports) {
+    RETURN_IF_ERROR(gate.may_trust(*exchange.request().caller));
+  }
+  return changes ? gate.may_change() : Status::success();
+}
+
 }  // namespace
 
 // Authenticates the client before a large body is read, so that an unauthenticated client cannot
@@ -145,10 +154,10 @@ void Connection::end_recheck(LiveExchange& exchange, const Result<CallerRef>& ch
   if (is(State::kStreaming)) {
     exchange.set_caller(caller);  // a stream checks the rights for its events itself
   } else if (!caller->keeps_grants_of(earlier)) {
-    // A wait can be cancelled, but any other request may still take effect.
+    // Even a wait may take effect: a lock can be granted just before the cancellation arrives.
     UniqueFunction<void()> cancel = std::exchange(gone_, nullptr);
-    exchange.send(error_response(Status(cancel ? Code::kUnavailable : Code::kUnknownOutcome,
-                                        "the user's rights have changed during the request")));
+    exchange.send(error_response(
+        Status(Code::kUnknownOutcome, "the user's rights have changed during the request")));
     if (cancel) {
       cancel();
     }
@@ -186,11 +195,9 @@ void Connection::admit(const std::weak_ptr<Server::Shared>& server,
                              (*caller)->name() + " is not an administrator of this cluster")));
           return;
         }
-        if (changes_cluster(*exchange)) {
-          if (const Status status = gate->may_change(); !status.ok()) {
-            exchange->send(refusal(status));
-            return;
-          }
+        if (const Status status = check_administration(*gate, *exchange); !status.ok()) {
+          exchange->send(refusal(status));
+          return;
         }
         handle(server, exchange);
       });

@@ -45,6 +45,8 @@ class Gate {
   // Returns the name of the keyspace that a Redis connection uses after login, or "" for the
   // default keyspace. REQUIRES: admit() has just produced this Caller from these Credentials.
   [[nodiscard]] virtual std::string home_of(const Credentials&, const Caller&) { return {}; }
+  // Returns an error if the caller's rights may have been revoked without this node's knowledge.
+  [[nodiscard]] virtual Status may_trust(const Caller&) const { return {}; }
   // Returns an error if this node must not change the cluster's configuration at present, for
   // example because it cannot write its audit log.
   [[nodiscard]] virtual Status may_change() const { return {}; }

@@ -170,7 +170,8 @@ bool Queries::serve_granted() {
 }
 
 bool Queries::must_hold(const WaitingRead& read) const {
-  if (read.asked_by.none()) {
+  // Reads of the meta group are small, and a node stops serving if they are held for long.
+  if (read.asked_by.none() || read.service == state::ServiceId::kMeta) {
     return false;
   }
   const ResponseWindows::Link link = requests_.link_to(read.asked_by);

@@ -5,6 +5,7 @@
 #include <utility>
 
 #include "base/prng.h"
+#include "meta/types.h"
 #include "node/peers.h"
 #include "node/replicas.h"
 #include "node/turns.h"
@@ -34,6 +35,9 @@ Requests::Requests(const World& world, Context& context, const Parts& parts, uin
 }
 
 void Requests::propose(const state::Command& command, state::Done&& done) {
+  if (refuses_clients() && !command.is_internal) {
+    return refuse_client(command.group, done);
+  }
   if (pacer_.try_defer(command, done)) {
     return;
   }
@@ -47,14 +51,47 @@ void Requests::query(const state::Query& query, state::Done done) {
   if (query.mode.wants_notification) {
     notifications_.expect(query.group);
   }
-  if (!pacer_.try_defer(query, done)) {
+  if (query.is_internal || refuses_clients() || !pacer_.try_defer(query, done)) {
     read(ForwardKind::kQuery, query, std::move(done));
   }
+}
+
+// A stale read is harmless only if the replica has received nothing since the refusal began.
+bool Requests::refuses_read(GroupId id, state::ReadMode mode) const {
+  if (!refuses_clients()) {
+    return false;
+  }
+  const Group* const here = replicas_.find(id);
+  if (mode.consistency != state::Consistency::kEventual || here == nullptr ||
+      !here->state().is_whole()) {
+    return true;
+  }
+  const auto since = replicas_.leaderless().find(id);
+  const bool is_cut_off = here->raft().leader().none() && since != replicas_.leaderless().end() &&
+                          since->second <= serves_clients_until_;
+  return !is_cut_off && id != meta::kMetaGroup;
+}
+
+// Heartbeats always pass, because otherwise the leases of live clients would expire.
+Status Requests::check_attempt(const Forwarded& request) const {
+  if (!refuses_clients() || request.is_internal || request.kind == ForwardKind::kHeartbeat ||
+      (request.kind == ForwardKind::kQuery &&
+       !refuses_read(request.group, mode_of(request.group, request.service, request.mode)))) {
+    return Status::success();
+  }
+  return Status(Code::kUnavailable, kRightsUnconfirmed);
+}
+
+void Requests::refuse_client(GroupId id, state::Done& done) const {
+  done(Status(Code::kUnavailable, kRightsUnconfirmed), {}, {id, {}, {}, context_.options.id});
 }
 
 // Routes a request that was delayed by throttling (Pacer). Routing comes after the delay, because
 // the leader may change in the meantime.
 void Requests::pass(std::unique_ptr<Forwarded> request) {
+  if (request->asked_by.none() && !check_attempt(*request).ok()) {
+    return refuse_client(request->group, request->done);
+  }
   if (request->kind != ForwardKind::kCommand) {
     return forwarder_.start(std::move(request));
   }
@@ -131,6 +168,18 @@ Term Requests::term_led(GroupId id) const { return replicas_.term_led(id); }
 bool Requests::leads(GroupId id) const { return !term_led(id).none(); }
 
 void Requests::read(ForwardKind kind, const state::Query& query, state::Done done) {
+  // A read can wait in the local replica until the node has reconnected, so check again at the end.
+  if (kind == ForwardKind::kQuery && !query.is_internal &&
+      serves_clients_until_ != Instant::never()) {
+    done = [this, id = query.group, service = query.service, mode = query.mode,
+            done = std::move(done)](const Status& status, std::string_view answer,
+                                    const state::Origin& origin) mutable {
+      if (status.ok() && refuses_read(id, mode_of(id, service, mode))) {
+        return refuse_client(id, done);
+      }
+      done(status, answer, origin);
+    };
+  }
   forwarder_.start(to_forward(kind, query, now() + query.timeout, std::move(done)));
 }
 
@@ -170,9 +219,10 @@ void Requests::hand_on(GroupId id, WaitingRead waiting) {
 
 state::LocalRead Requests::read_here(GroupId id, state::ServiceId service, state::ReadMode mode) {
   Group* const here = replicas_.find(id);
-  return here == nullptr || !failure_.ok()
+  mode = mode_of(id, service, mode);
+  return here == nullptr || !failure_.ok() || refuses_read(id, mode)
              ? state::LocalRead{}
-             : here->queries().read_here(service, mode_of(id, service, mode));
+             : here->queries().read_here(service, mode);
 }
 
 state::LocalRead Requests::peek(GroupId id, state::ServiceId service, bool must_rest) {

@@ -118,6 +118,17 @@ class Requests final : private ForwardRoutes, private Pacer::Host {
   void read(ForwardKind kind, const state::Query& query, state::Done done);
   [[nodiscard]] state::LocalRead read_here(GroupId id, state::ServiceId service,
                                            state::ReadMode mode);
+  // With access control, a node that has not heard from the meta group for a while may have
+  // admitted clients whose rights were revoked. After this time, it therefore refuses its clients'
+  // requests, except heartbeats and eventual reads of a group that it is cut off from. The default
+  // is never.
+  static constexpr char kRightsUnconfirmed[] =
+      "this node cannot confirm that its list of users and tokens is current; try another node";
+  void serve_clients_until(Instant until) { serves_clients_until_ = until; }
+  [[nodiscard]] bool refuses_clients() const {
+    return serves_clients_until_ != Instant::never() &&
+           context_.clock.now() >= serves_clients_until_;
+  }
   // Reports a request that has waited for the group and then failed. If that counts (timeouts.h),
   // a RequestTimeout is recorded, possibly after a round trip to the leader.
   void note_timeout(GroupId id, const TimedOutRequest& request);
@@ -200,6 +211,11 @@ class Requests final : private ForwardRoutes, private Pacer::Host {
   [[nodiscard]] Group* taker_of(const state::Command& command) const;
   void on_call(NodeId from, std::string_view bytes, rpc::Calls::Answer answer);
   void forward(std::unique_ptr<Forwarded> command);
+  // True if refuses_clients() applies to a read, because the group may have newer data than this
+  // node had when it last heard of the users' rights.
+  [[nodiscard]] bool refuses_read(GroupId id, state::ReadMode mode) const;
+  [[nodiscard]] Status check_attempt(const Forwarded& request) const override;
+  void refuse_client(GroupId id, state::Done& done) const;
   void watch_for_timeout(Forwarded& command);
   void send_notification(NodeId peer, GroupId id);
   // Returns the consistency for a local read: normally `asked`, but eventual if the group has had
@@ -221,6 +237,7 @@ class Requests final : private ForwardRoutes, private Pacer::Host {
   Repeater repeater_;
   Pacer pacer_;
   Notifications notifications_;
+  Instant serves_clients_until_ = Instant::never();
   UniqueFunction<std::vector<NodeId>(GroupId)> routes_;
   UniqueFunction<std::string(std::string_view)> answerer_;
 };

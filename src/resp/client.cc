@@ -248,6 +248,10 @@ std::string Client::rights_error(const Table::Entry& entry) const {
   if ((flags & kAdmin) != 0 && !caller()->administers()) {
     return "NOPERM only administrators of the cluster may use this command";
   }
+  if (const Status status = (flags & kAdmin) != 0 ? context_.gate->may_trust(*caller()) : Status();
+      !status.ok()) {
+    return "CLUSTERDOWN " + std::string(status.message());
+  }
   if ((flags & kDangerous) != 0 && !scope_.may(rights::kDangerous, "")) {
     return "NOPERM this user has no permissions to run the '" + entry.name + "' command";
   }

@@ -581,6 +581,10 @@ bool NodeAdmin::serves(std::string& why) {
       return false;
     }
   }
+  if (parts_.node.requests().refuses_clients()) {
+    why = node::Requests::kRightsUnconfirmed;
+    return false;
+  }
   return is_level(*known, why);
 }
 

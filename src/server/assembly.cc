@@ -361,7 +361,7 @@ Status Assembly::open_access() {
     RETURN_IF_ERROR(audit);
     audit_ = std::move(*audit);
     gate_ = std::make_unique<NodeGate>(
-        NodeGate::Parts{node_->clock(), *placement_, *passwords_, *audit_}, *token);
+        NodeGate::Parts{node_->clock(), *node_, *placement_, *passwords_, *audit_}, *token);
     audit_->note({.caller = "", .peer = "", .action = "start", .outcome = kVersion});
     sync_audit();
   }
@@ -535,6 +535,9 @@ void Assembly::watch() {
   if (options_.ends_by_itself && !failure().ok()) {
     loop_->stop();  // the caller of run() reports the failure
     return;
+  }
+  if (gate_ != nullptr) {
+    gate_->poll(node_->clock().now());
   }
   std::string why;
   const bool ready = admin_->ready(why);

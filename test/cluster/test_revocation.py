@@ -1,15 +1,20 @@
 # SPDX-License-Identifier: Apache-2.0
 """A client that loses its rights can use them for a few seconds at most, however it makes the node
 hold on to its requests."""
+import concurrent.futures
 import contextlib
+import json
+import os
 import socket
+import subprocess
 import time
 
 import httpx
 import pytest
 import redis
 
-from cluster import Cluster
+from cluster import BINARY, Cluster
+from network import Network, open_socket_in
 from redis_random import encoded
 from test_dangerous import ROOT, secured
 
@@ -94,7 +99,7 @@ def test_exec_checks_administrative_commands_again(node, stack):
     assert rest_of(link, b"\n").startswith(b"-EXECABORT Transaction discarded because of: NOPERM")
 
 
-@pytest.mark.parametrize("grants", [None, ELSEWHERE, WRITER + ELSEWHERE],
+@pytest.mark.parametrize("grants", [None, ELSEWHERE, ADMIN],
                          ids=["deleted", "restricted", "extended"])
 def test_a_wait_ends_if_its_user_loses_a_grant(node, stack, grants):
     root = redis.Redis(port=node.resp, password=ROOT)
@@ -118,10 +123,10 @@ def test_a_wait_ends_if_its_user_loses_a_grant(node, stack, grants):
         root.execute_command("lock.release", name, "holder")
         root.execute_command("cache.put", "default", name, "secret")
     for response in map(rest_of, waits):
-        if grants == WRITER + ELSEWHERE:
+        if grants == ADMIN:
             assert b"secret" in response or b'"token":' in response or response.startswith(b":")
         else:
-            assert response.startswith((b"-UNAVAILABLE", b"HTTP/1.1 503")), response
+            assert b"wait was cancelled" in response or b"rights have changed" in response
 
 
 def test_a_flood_of_logins_does_not_keep_the_streams_of_a_deleted_user_open(node, stack):
@@ -142,3 +147,82 @@ def test_a_flood_of_logins_does_not_keep_the_streams_of_a_deleted_user_open(node
     root.set("key", "secret")
     for stream in streams:
         assert b"secret" not in rest_of(stream, b"secret")
+
+
+def test_a_tracking_client_learns_nothing_about_later_writes(node, stack):
+    set_grants(node, WRITER)
+    link = send_resp(stack, node, "hello 3", "client tracking on", "get key")
+    assert rest_of(link, b"_\r\n")
+    set_grants(node, ELSEWHERE)
+    time.sleep(A_FEW_SECONDS)
+    redis.Redis(port=node.resp, password=ROOT).set("key", "value")
+    assert b"invalidate" not in rest_of(link, b"invalidate")
+
+
+def test_a_node_that_was_cut_off_does_nothing_for_a_user_who_was_deleted_meanwhile(
+        directory, tmp_path, keep, stack):
+    def ask(node, method, path, body=None, secret=BASIC):
+        return node.client(60).call(method, path, body, {"Authorization": secret})
+
+    def attack():
+        responses, deadline = [], time.monotonic() + 60
+        while (not responses or responses[-1].status != 401) and time.monotonic() < deadline:
+            responses += [ask(*request) for request in requests]
+            time.sleep(0.01)
+        return responses
+
+    network = stack.enter_context(Network(3))
+    cluster = stack.enter_context(Cluster(directory, network=network, settings=secured(tmp_path)))
+    first, _, cut_off = nodes = list(cluster.nodes.values())
+    root = f"Bearer {ROOT}"
+    for node in nodes:
+        node.start()
+    cluster.wait(lambda: "" if all(node.ready() for node in nodes) else "a node is not ready")
+    user = json.dumps({"password": PASSWORD, "grants": ADMIN})
+    assert ask(cut_off, "PUT", "/access/users/ann", user, root).ok
+    assert ask(cut_off, "PUT", "/v1/kv/key", "old").ok
+    cluster.wait(lambda: "" if ask(cut_off, "GET", "/v1/kv/key?consistency=eventual").ok else "no")
+    network.isolate(cut_off.number)
+    requests = [(cut_off, "PUT", "/access/users/mallory?timeout=50s", user),
+                (cut_off, "PUT", "/v1/kv/written?timeout=50s", "value"),
+                (cut_off, "GET", "/v1/kv/key?timeout=50s"),
+                (cut_off, "GET", "/v1/kv/key?timeout=50s&consistency=follower"),
+                (cut_off, "GET", "/v1/kv/key?consistency=eventual")]
+    for request in ("DELETE", "/access/users/ann", None), ("PUT", "/v1/kv/key", "secret"):
+        cluster.wait(lambda: "" if ask(first, *request, root).status in (200, 404) else "no leader")
+    with concurrent.futures.ThreadPoolExecutor() as pool:
+        early = [pool.submit(ask, *request) for request in requests[:-1]]
+        time.sleep(11)
+        late = pool.submit(attack)
+        with open_socket_in(cut_off.namespace)(("127.0.0.1", cut_off.resp), 60) as link:
+            link.sendall(f'auth ann "{PASSWORD}"\r\nclient kill user ann\r\nmulti\r\nget key\r\n'
+                         'set written value\r\nexec\r\nquit\r\n'.encode())
+            assert b"-CLUSTERDOWN" in rest_of(link, b"-CLUSTERDOWN")
+            assert ask(cut_off, "GET", "/metrics").ok
+            log = "/cluster/backup/log?group=1&after=1&through=2&survivor=true"
+            assert ask(cut_off, "GET", log).status == 503
+            time.sleep(0.5)
+            network.heal()
+            assert b"secret" not in rest_of(link)
+        responses = [each.result() for each in early] + late.result()
+    assert {response.body for response in responses if response.ok} == {b"old"}
+    cluster.wait(lambda: "" if cut_off.ready() else "the node is not ready")
+    assert ask(cut_off, "GET", "/v1/kv/written", None, root).status == 404
+    assert b"mallory" not in ask(cut_off, "GET", "/access/users", None, root).body
+    keep(cluster)
+
+
+def test_the_root_token_saves_the_data_of_a_node_that_cannot_confirm_its_users(directory, tmp_path):
+    with Cluster(directory, settings=secured(tmp_path)) as cluster:
+        left, *_ = nodes = list(cluster.nodes.values())
+        for node in nodes:
+            node.start()
+        cluster.wait(lambda: "" if all(node.ready() for node in nodes) else "a node is not ready")
+        redis.Redis(port=left.resp, password=ROOT).set("key", "value")
+        for node in nodes:
+            node.kill()
+        left.start()
+        backup = [BINARY, "backup", str(tmp_path / "rescue.qb"), "--survivor", "--node",
+                  f"127.0.0.1:{left.http}"]
+        cluster.wait(lambda: subprocess.run(backup, env={**os.environ, "QUORATE_TOKEN": ROOT},
+                                            capture_output=True, check=False).returncode or "")

@@ -6,6 +6,7 @@
 
 #include "server/access/node_access.h"
 #include "server/access/secrets.h"
+#include "state/registry.h"
 
 namespace quorate::server {
 namespace {
@@ -23,6 +24,12 @@ constexpr size_t kChecksPerUser = 256;
 // the queue and then test guesses without the slow hash: a wrong guess would be refused at once,
 // and the right one accepted from the cache.
 constexpr Duration kUncachedAfterRefusal = Duration::seconds(1);
+
+constexpr Duration kConfirmInterval = Duration::seconds(1);
+// A node serves clients for this long after a confirmation, which is enough for several elections.
+constexpr Duration kConfirmationLasts = Duration::seconds(10);
+// If more logins than this are unconfirmed, the node assumes that one of them was revoked.
+constexpr size_t kUnconfirmedMax = 1000;
 
 // A dummy hash for unknown users, so that the response time does not reveal which users exist.
 constexpr std::string_view kNobodysHash =
@@ -107,6 +114,14 @@ void NodeGate::note(std::string_view caller, std::string_view peer, std::string_
   parts_.audit.note({caller, peer, action, outcome, turned_away});
 }
 
+// The root token cannot be revoked, so it can save the data even if the meta group is lost.
+Status NodeGate::may_trust(const Caller& caller) const {
+  return &caller != root_.get() && parts_.node.requests().refuses_clients()
+             ? Status(Code::kUnavailable,
+                      node::Requests::kRightsUnconfirmed + std::string(", or the root token"))
+             : Status::success();
+}
+
 Status NodeGate::may_change() const {
   return parts_.audit.failed()
              ? Status(Code::kUnavailable,
@@ -114,7 +129,71 @@ Status NodeGate::may_change() const {
              : Status::success();
 }
 
+void NodeGate::poll(Instant now) {
+  const node::Group* const replica = parts_.node.group(meta::kMetaGroup);
+  if (confirmation_ != nullptr && confirmation_->is_answered) {
+    const Confirmation last = *confirmation_;
+    const bool is_applied = last.index.has_value() && replica != nullptr &&
+                            replica->applied() >= *last.index &&
+                            parts_.placement.state() != nullptr;
+    if (is_applied) {
+      on_confirmed(last.asked, now);
+    }
+    if (is_applied || !last.index.has_value() || now - last.asked >= kConfirmationLasts) {
+      confirmation_.reset();
+    }
+  }
+  node::Requests& requests = parts_.node.requests();
+  if (confirmation_ == nullptr && now >= confirmed_at_ + kConfirmInterval) {
+    confirmation_ = std::make_shared<Confirmation>(Confirmation{now});
+    const std::string nothing = state::encode_ready_query({});
+    requests.query(
+        {.group = meta::kMetaGroup,
+         .service = state::ServiceId::kMeta,
+         .mode = {},
+         .body = nothing,
+         .timeout = kConfirmationLasts / 2,
+         .is_internal = true},
+        [own = confirmation_](const Status& status, std::string_view, const state::Origin& origin) {
+          own->is_answered = true;
+          own->index = status.ok() ? std::optional(origin.index) : std::nullopt;
+        });
+  }
+  if (parts_.placement.state() != nullptr) {  // until then, the node must be able to join
+    requests.serve_clients_until(serves_until_);
+  }
+}
+
+// If a revoked client was admitted meanwhile, the node waits until the connections have noticed
+// that. Otherwise the client's retries, waits and watches would now succeed.
+void NodeGate::on_confirmed(Instant as_of, Instant now) {
+  confirmed_at_ = as_of;
+  bool was_revoked = unconfirmed_.size() >= kUnconfirmedMax;
+  for (const auto& [caller, principal] : std::exchange(unconfirmed_, {})) {
+    const Known* const known = load(principal.first, caller->name());
+    was_revoked = was_revoked || known == nullptr || known->hash != principal.second ||
+                  !known->caller->keeps_grants_of(*caller);
+  }
+  if (was_revoked) {
+    resumes_at_ = now + kRecheckInterval * 2 + kRecheckTimeout;
+  }
+  if (now >= resumes_at_) {
+    serves_until_ = as_of + kConfirmationLasts;
+  }
+}
+
 const NodeGate::Known* NodeGate::find(Kind kind, const std::string& name) {
+  const Known* const known = load(kind, name);
+  if (known != nullptr && parts_.clock.now() >= serves_until_) {
+    parts_.node.requests().serve_clients_until(serves_until_);  // the first poll may be yet to come
+    if (unconfirmed_.size() < kUnconfirmedMax) {
+      unconfirmed_.try_emplace(known->caller, kind, known->hash);
+    }
+  }
+  return known;
+}
+
+const NodeGate::Known* NodeGate::load(Kind kind, const std::string& name) {
   const meta::State* const state = parts_.placement.state();
   if (state == nullptr) {
     return nullptr;

@@ -1,7 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
 // NodeGate: authenticates the clients of a node's listeners. It reads users and tokens from the
-// local replica of the meta group, so a check needs no other node and works even without a quorum.
+// local replica of the meta group, so a check needs no other node.
 // A change takes effect as soon as that replica has applied it.
+//
+// That replica is stale on a node that is cut off, so a revoked client can still log in there. It
+// may then see the node's diagnostics and old data, but its other requests must fail, even if they
+// are sent just before the node reconnects. So the node only serves clients while the meta group's
+// leader has confirmed the replica recently (poll()).
 //
 //   "qt_<name>_<secret>"    a token
 //   user and password       checked by the PasswordWorker; successful checks are cached until the
@@ -14,6 +19,7 @@
 
 #include <list>
 #include <map>
+#include <memory>
 #include <optional>
 #include <string>
 #include <unordered_map>
@@ -22,6 +28,7 @@
 #include "env/clock.h"
 #include "listener/gate.h"
 #include "meta/types.h"
+#include "node/node.h"
 #include "node/placement.h"
 #include "server/access/audit.h"
 #include "server/access/secrets.h"
@@ -43,6 +50,7 @@ class NodeGate final : public listener::Gate {
   // The objects in Parts must outlive the gate.
   struct Parts {
     const env::Clock& clock;
+    node::Node& node;
     node::Placement& placement;
     PasswordWorker& passwords;
     Audit& audit;
@@ -58,7 +66,10 @@ class NodeGate final : public listener::Gate {
   // first grant that covers keys.
   [[nodiscard]] std::string home_of(const listener::Credentials& credentials,
                                     const Caller& caller) override;
+  [[nodiscard]] Status may_trust(const Caller& caller) const override;
   [[nodiscard]] Status may_change() const override;
+  // Confirms the replica of the meta group. Must be called several times a second.
+  void poll(Instant now);
 
  private:
   using Kind = meta::PrincipalKind;
@@ -73,6 +84,8 @@ class NodeGate final : public listener::Gate {
   // Looks up a user or token in the local replica of the meta group. The result is cached until the
   // cluster map changes. Returns null if there is no such user or token.
   [[nodiscard]] const Known* find(Kind kind, const std::string& name);
+  [[nodiscard]] const Known* load(Kind kind, const std::string& name);
+  void on_confirmed(Instant as_of, Instant now);
   [[nodiscard]] Result<CallerRef> admit_token(std::string_view token);
   [[nodiscard]] bool is_token(const listener::Credentials& credentials);
   void admit_user(const listener::Credentials& credentials, std::string_view peer, Admitted done);
@@ -102,6 +115,19 @@ class NodeGate final : public listener::Gate {
     std::vector<Admitted> waiting = {};
   };
   std::list<Check> checks_;  // a queue; the PasswordWorker runs only the first check
+
+  // The request for the meta group's log index. It is shared with the request's callback.
+  struct Confirmation {
+    Instant asked;
+    bool is_answered = false;
+    std::optional<Index> index = {};
+  };
+  std::shared_ptr<Confirmation> confirmation_;
+  Instant confirmed_at_;  // the replica has all changes from before this time
+  Instant serves_until_;  // see node::Requests::serve_clients_until()
+  Instant resumes_at_;    // serves_until_ is not extended before this time
+  // The users and tokens that were looked up while the node refused clients, with their hashes.
+  std::map<CallerRef, std::pair<Kind, std::string>> unconfirmed_;
 };
 
 // Converts a stored user or token to a Caller. Names in the grants, such as keyspace names, are

@@ -240,7 +240,8 @@ void Backups::ask_index(GroupId group, const Cutoffs& halted,
                      .service = group.none() ? state::ServiceId::kMeta : state::ServiceId::kKv,
                      .mode = {},
                      .body = nothing,
-                     .timeout = kReadTimeout},
+                     .timeout = kReadTimeout,
+                     .is_internal = true},
                     [alive = alive_, done = std::move(done)](const Status& status, std::string_view,
                                                              const state::Origin& origin) mutable {
                       if (*alive) {
