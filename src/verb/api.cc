@@ -41,7 +41,8 @@ void ApiBase::send_command(GroupId group, Encodable command, const CallOptions& 
                      .body = body,
                      .timeout = options.timeout,
                      .key = options.key,
-                     .level = level},
+                     .level = level,
+                     .is_internal = options.is_internal},
                     std::move(done));
   scratch_ = std::move(body);
 }
@@ -54,7 +55,8 @@ Query ApiBase::encode_query(GroupId group, Encodable query, const CallOptions& o
           .mode = options.mode,
           .body = body,
           .timeout = options.timeout,
-          .user = options.user()};
+          .user = options.user(),
+          .is_internal = options.is_internal};
 }
 
 void ApiBase::send_query(GroupId group, Encodable query, const CallOptions& options, Done&& done) {

@@ -468,7 +468,8 @@ Waiters::Wait Api<M>::wait_at(GroupId group, std::shared_ptr<Kept<V>> kept, Send
     }
     if constexpr (Undoing<V>) {
       if (next == Waiters::Next::kUndo && answer.ok() && !is_empty) {
-        send(kept->verb->undo(*answer), CallOptions{.fence = kept->options.fence},
+        send(kept->verb->undo(*answer),
+             CallOptions{.fence = kept->options.fence, .is_internal = true},
              [](const auto&, const Origin&) {});
       }
     }

@@ -41,7 +41,8 @@ struct CallOptions {
   ReadMode mode = {};
   // For blocking operations: the time at which to stop waiting. Zero makes the call non-blocking.
   Instant until = {};
-  uint32_t kept_user = 0;  // takes the place of `caller` in a copy that outlives call()
+  uint32_t kept_user = 0;    // takes the place of `caller` in a copy that outlives call()
+  bool is_internal = false;  // see state::Command::is_internal
 
   // Returns the value for Query::user.
   [[nodiscard]] uint32_t user() const {

@@ -164,7 +164,7 @@ void Api::cancel(const Kept& waiting) {
   if (groups_[group_of(waiting->domain)].ids.contains(waiting->ticket)) {
     return;
   }
-  call(Cancel{waiting->who(), waiting->ticket}, {},
+  call(Cancel{waiting->who(), waiting->ticket}, {.is_internal = true},
        [this, waiting, alive = alive_](const Result<Cancelled>& answer, const Origin&) {
          if (*alive && answer.ok() && !answer->cancelled) {
            leave_ended(waiting);
@@ -176,7 +176,7 @@ void Api::leave_ended(const Kept& waiting) {
   if (waiting->takes.empty()) {
     return;
   }
-  call(WaitOf{waiting->who()}, {},
+  call(WaitOf{waiting->who()}, {.is_internal = true},
        [this, waiting, alive = alive_](const Result<WaitStatus>& answer, const Origin&) {
          if (*alive && answer.ok() && answer->ticket == waiting->ticket &&
              answer->state == WaitState::kGranted) {
@@ -193,7 +193,7 @@ void Api::give_back(const Kept& waiting, Token granted, std::string_view after) 
   if (waiting->takes.empty()) {
     return;
   }
-  call(OwnerOf{waiting->who(), after}, {},
+  call(OwnerOf{waiting->who(), after}, {.is_internal = true},
        [this, waiting, granted, alive = alive_](const Result<OwnerDetails>& owner, const Origin&) {
          if (!*alive || !owner.ok() || owner->held.empty()) {
            return;
@@ -207,8 +207,8 @@ void Api::give_back(const Kept& waiting, Token granted, std::string_view after) 
            }
          }
          for (const auto& [name, token] : tokens) {
-           call(Release{waiting->who(), name, waiting->takes.find(name)->second, token}, {},
-                [](const Result<Released>&, const Origin&) {});
+           call(Release{waiting->who(), name, waiting->takes.find(name)->second, token},
+                {.is_internal = true}, [](const Result<Released>&, const Origin&) {});
          }
          give_back(waiting, granted, last);
        });
@@ -244,6 +244,9 @@ void Api::poll(Instant now) {
   }
   for (const GroupId group : groups) {
     check_waits(group, is_check);
+    if (is_check) {
+      end_overdue(groups_[group], now);
+    }
     if (GroupWaits& waits = groups_[group]; waits.is_remote) {
       waits.is_stale = waits.is_stale || is_check;
       ask_leader(waits);
@@ -304,18 +307,15 @@ void Api::check_waits(GroupId group, bool at_all) {
       check_wait(id, *state, here);
     }
   }
-  if (at_all) {
-    end_overdue(waits, here.now);
-  }
 }
 
 // Fails the calls that are long past their deadline. Normally the group's leader times out a wait,
 // but without a leader the client would be blocked indefinitely.
-void Api::end_overdue(const GroupWaits& waits, Stamp now) {
+void Api::end_overdue(const GroupWaits& waits, Instant now) {
   std::vector<uint64_t> overdue;
   for (const auto& [ticket, id] : waits.ids) {
     Waiting& waiting = *waits_.at(id);
-    if (waiting.overdue == Stamp()) {
+    if (waiting.overdue == Instant()) {
       waiting.overdue = now + waiting.timeout;
     } else if (waiting.overdue < now) {
       overdue.push_back(id);

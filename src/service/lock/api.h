@@ -82,7 +82,7 @@ class Api final : public verb::Api<State>, private AppliedListener {
     std::map<std::string, uint64_t, std::less<>> takes;
     Duration timeout = {};  // wait time plus call timeout
     // The call fails after this time. The first periodic check sets it to now + `timeout`.
-    Stamp overdue = {};
+    Instant overdue = {};
     bool asked = false;  // a query to the leader is in flight
     [[nodiscard]] OwnerRef who() const { return {domain, owner}; }
   };
@@ -135,7 +135,7 @@ class Api final : public verb::Api<State>, private AppliedListener {
   void on_leader(uint64_t id, const Result<WaitStatus>& answer, const Origin& origin);
   void handle_status(uint64_t id, const WaitStatus& status, const Origin& origin, Stamp now);
   void confirm(uint64_t id, Acquired granted);
-  void end_overdue(const GroupWaits& waits, Stamp now);
+  void end_overdue(const GroupWaits& waits, Instant now);
   void end(uint64_t id, const Result<Acquired>& answer, const Origin& origin) {
     remove(id)->done(answer, origin);
   }

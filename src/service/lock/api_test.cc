@@ -257,17 +257,21 @@ TEST_F(LockApiTest, a_grant_that_is_told_after_its_lease_is_confirmed_first) {
       "lease_lost: the lock was granted, but the lease expired before the grant could be reported");
 }
 
-TEST_F(LockApiTest, a_wait_of_which_nobody_says_the_end_has_one) {
+TEST_F(LockApiTest, a_wait_ends_even_if_its_group_reports_nothing) {
   (void)wait("a", a);
-  (void)wait("b", b);
-  poll(500);
-  group.now = group.now + Duration::seconds(19);  // the wait plus the request timeout is 20 s
-  poll(500);
-  EXPECT_EQ(b, "");
-  group.now = group.now + Duration::seconds(2);
-  poll(500);
-  EXPECT_EQ(b, "unknown_outcome: the group did not report the outcome of the wait in time");
-  EXPECT_EQ(api.waiting(), 0u);
+  for (const bool has_replica : {true, false}) {
+    group.reads_here = has_replica;
+    b.clear();
+    (void)wait(has_replica ? "b" : "c", b);
+    poll(500);
+    now = now + Duration::seconds(14);  // the wait plus the request timeout is 20 s
+    poll(500);
+    EXPECT_EQ(b, "");
+    now = now + Duration::seconds(2);
+    poll(500);
+    EXPECT_EQ(b, "unknown_outcome: the group did not report the outcome of the wait in time");
+    EXPECT_EQ(api.waiting(), 0u);
+  }
 }
 
 TEST_F(LockApiTest, each_way_a_wait_ends_has_its_own_failure) {
