@@ -56,9 +56,10 @@ void Requests::query(const state::Query& query, state::Done done) {
   }
 }
 
-// A stale read is harmless only if the replica has received nothing since the refusal began.
+// A stale read is harmless only if the replica has received nothing since the refusal began. The
+// meta group holds only settings, which the node needs for its own work.
 bool Requests::refuses_read(GroupId id, state::ReadMode mode) const {
-  if (!refuses_clients()) {
+  if (!refuses_clients() || id == meta::kMetaGroup) {
     return false;
   }
   const Group* const here = replicas_.find(id);
@@ -69,7 +70,7 @@ bool Requests::refuses_read(GroupId id, state::ReadMode mode) const {
   const auto since = replicas_.leaderless().find(id);
   const bool is_cut_off = here->raft().leader().none() && since != replicas_.leaderless().end() &&
                           since->second <= serves_clients_until_;
-  return !is_cut_off && id != meta::kMetaGroup;
+  return !is_cut_off;
 }
 
 // Heartbeats always pass, because otherwise the leases of live clients would expire.

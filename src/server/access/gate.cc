@@ -28,8 +28,6 @@ constexpr Duration kUncachedAfterRefusal = Duration::seconds(1);
 constexpr Duration kConfirmInterval = Duration::seconds(1);
 // A node serves clients for this long after a confirmation, which is enough for several elections.
 constexpr Duration kConfirmationLasts = Duration::seconds(10);
-// If more logins than this are unconfirmed, the node assumes that one of them was revoked.
-constexpr size_t kUnconfirmedMax = 1000;
 
 // A dummy hash for unknown users, so that the response time does not reveal which users exist.
 constexpr std::string_view kNobodysHash =
@@ -168,14 +166,12 @@ void NodeGate::poll(Instant now) {
 // that. Otherwise the client's retries, waits and watches would now succeed.
 void NodeGate::on_confirmed(Instant as_of, Instant now) {
   confirmed_at_ = as_of;
-  bool was_revoked = unconfirmed_.size() >= kUnconfirmedMax;
-  for (const auto& [caller, principal] : std::exchange(unconfirmed_, {})) {
-    const Known* const known = load(principal.first, caller->name());
-    was_revoked = was_revoked || known == nullptr || known->hash != principal.second ||
-                  !known->caller->keeps_grants_of(*caller);
-  }
-  if (was_revoked) {
-    resumes_at_ = now + kRecheckInterval * 2 + kRecheckTimeout;
+  for (const auto& [principal, earlier] : std::exchange(unconfirmed_, {})) {
+    const Known* const known = load(principal.first, principal.second);
+    if (known == nullptr || known->hash != earlier.hash ||
+        !known->caller->keeps_grants_of(*earlier.caller)) {
+      resumes_at_ = now + kRecheckInterval * 2 + kRecheckTimeout;
+    }
   }
   if (now >= resumes_at_) {
     serves_until_ = as_of + kConfirmationLasts;
@@ -186,9 +182,7 @@ const NodeGate::Known* NodeGate::find(Kind kind, const std::string& name) {
   const Known* const known = load(kind, name);
   if (known != nullptr && parts_.clock.now() >= serves_until_) {
     parts_.node.requests().serve_clients_until(serves_until_);  // the first poll may be yet to come
-    if (unconfirmed_.size() < kUnconfirmedMax) {
-      unconfirmed_.try_emplace(known->caller, kind, known->hash);
-    }
+    unconfirmed_.try_emplace({kind, name}, *known);
   }
   return known;
 }

@@ -126,8 +126,8 @@ class NodeGate final : public listener::Gate {
   Instant confirmed_at_;  // the replica has all changes from before this time
   Instant serves_until_;  // see node::Requests::serve_clients_until()
   Instant resumes_at_;    // serves_until_ is not extended before this time
-  // The users and tokens that were looked up while the node refused clients, with their hashes.
-  std::map<CallerRef, std::pair<Kind, std::string>> unconfirmed_;
+  // The users and tokens that were looked up while the node refused clients, as first found.
+  std::map<std::pair<Kind, std::string>, Known> unconfirmed_;
 };
 
 // Converts a stored user or token to a Caller. Names in the grants, such as keyspace names, are
