@@ -275,7 +275,7 @@ Result<Ran> RedisPart::perform(const Run& run, redis::Session& session) {
   session.db = run.db;
   session.level = run.level;
   session.seed = run.seed;
-  session.may_block = run.kind == Run::Kind::kBlocking && session.effects == nullptr;
+  session.may_block = run.kind == Run::Kind::kBlocking;  // run() refuses a speculative wait
   has_unacked_pop_ = false;
   const uint64_t decompressed_bytes = decompressed_by_compares(run, session.now);
   if (decompressed_bytes > limits::kKvWorkBytesMax) {

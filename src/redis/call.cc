@@ -483,7 +483,7 @@ void Call::block(Blocked blocked) {
 }
 
 void Call::add_unacked_pop(Arguments putting_back) {
-  if (session.may_block) {
+  if (session.may_block && session.effects == nullptr) {
     std::string bytes;
     append_command(putting_back, bytes);
     require(bytes.size() <= limits::kValueBytesMax + limits::kKeyBytesMax * 2,

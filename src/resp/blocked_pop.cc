@@ -47,6 +47,7 @@ BlockedPop::BlockedPop(const Parts& parts, const redis::Command& command,
 void BlockedPop::start(Arguments arguments, const redis::KeyUses& uses, uint16_t slot) {
   redis::append_command(arguments, words_);
   slot_ = slot;
+  started_at_ = parts_.backend.clock.now();
   positions_ = parts_.queues.join(*this, parts_.scope.database(), uses);
   // The Raft group keeps a popped element until the pop is acknowledged. A connection's pop ids
   // form a series, in which each pop acknowledges the previous one. But a pipelining client may not
@@ -196,7 +197,7 @@ void BlockedPop::begin_timeout(uint64_t millis) {
   if (millis == 0 || millis > limits::kTtlMillisMax) {
     return;
   }
-  const Instant due = parts_.connection.used_at() + Duration::millis(static_cast<int64_t>(millis));
+  const Instant due = started_at_ + Duration::millis(static_cast<int64_t>(millis));
   timer_ = parts_.backend.run_after(due - parts_.backend.clock.now(), [weak = weak_from_this()] {
     if (const std::shared_ptr<BlockedPop> self = weak.lock()) {
       self->timer_ = env::TimerId::kNone;

@@ -224,6 +224,7 @@ class BlockedPop : public std::enable_shared_from_this<BlockedPop> {
   WaitQueues::Positions positions_;
   std::string timeout_reply_;
   std::string error_reply_;  // if not empty, it is sent instead of timeout_reply_
+  Instant started_at_;  // the timeout counts from here, not from the arrival of a pipelined command
   env::TimerId timer_ = env::TimerId::kNone;
   // The revision at which one of the command's keys last changed. If an attempt ran at an earlier
   // revision, the command must retry.

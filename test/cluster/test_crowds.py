@@ -185,9 +185,10 @@ def blocked_pops_on_thousands_of_keys_that_time_out_together(api):
         for link in links:
             link.sendall(request[:-1])
         time.sleep(1)
-        yield
         for link in links:
             link.sendall(request[-1:])
+        time.sleep(1.5)
+        yield
         assert {link.recv(5) for link in links} == {b"*-1\r\n", b"-BUSY"}
 
 

@@ -2,6 +2,7 @@
 """Runs one job framework unchanged. `./dev suites redis` runs the others, and failovers."""
 import socket
 import sys
+import time
 
 from redis_flows import SOURCES, flow_complaint
 from redis_servers import Nodes, connect, wait
@@ -25,3 +26,17 @@ def test_a_popped_element_goes_back_if_the_client_leaves_before_it_has_arrived(d
         assert worker.recv(1) == b"*"
         worker.close()
         assert wait(lambda: client.lrange("jobs", 0, -1), "it is lost", 60) == [b"x" * 100_000]
+
+
+def test_a_blocking_command_waits_for_its_whole_timeout(directory):
+    keys = [f"{{tag}}{number}" for number in range(30_000)]
+    with Nodes(directory) as nodes:
+        client = connect(nodes.ports[0])
+        for name, send in {
+            "pipelined": client.pipeline(False).blpop("a", 0.5).blpop("b", 0.5).execute,
+            "many lists": lambda: client.blpop(keys, 1),
+            "many streams": lambda: client.xread(dict.fromkeys(keys[:16_000], "$"), block=1_000),
+        }.items():
+            begun = time.monotonic()
+            assert not any(send() or ())
+            assert time.monotonic() - begun >= 1, name
