@@ -34,24 +34,15 @@ KnotWait knot_wait(GroupId group, const WaitEdges& edges) {
 void Knot::add(KnotWait wait) {
   for (const KnotWait::Item& item : wait.items) {
     edges_ += item.blockers.size();
+    for (const KnotWait::Blocker& blocker : item.blockers) {
+      blockers_.insert(blocker.owner);
+    }
   }
   const Key key(wait.owner, wait.domain);
   waits_.insert_or_assign(key, std::move(wait));
 }
 
 void Knot::remove(const KnotWait& wait) { waits_.erase(Key(wait.owner, wait.domain)); }
-
-std::set<std::string> Knot::blockers() const {
-  std::set<std::string> names;
-  for (const auto& [key, wait] : waits_) {
-    for (const KnotWait::Item& item : wait.items) {
-      for (const KnotWait::Blocker& blocker : item.blockers) {
-        names.insert(blocker.owner);
-      }
-    }
-  }
-  return names;
-}
 
 std::set<std::string> Knot::nearest(const std::set<std::string>& names, size_t max) const {
   std::vector<std::pair<size_t, std::string_view>> crowds;

@@ -105,8 +105,8 @@ class Knot {
   // Adds a wait. It replaces any earlier wait of the same owner in the same domain.
   void add(KnotWait wait);
   void remove(const KnotWait& wait);
-  // Returns the names of all owners that block one of the waits.
-  [[nodiscard]] std::set<std::string> blockers() const;
+  // Returns the names of all owners that block one of the waits, including removed waits.
+  [[nodiscard]] const std::set<std::string>& blockers() const { return blockers_; }
   // Chooses at most `max` of the owners in `names` for the deadlock search to follow. An owner is
   // preferred if it blocks a request that has few other blockers. So one lock with thousands of
   // holders cannot use up the whole limit.
@@ -129,6 +129,7 @@ class Knot {
       std::string_view owner, const std::set<std::string>& stuck) const;
 
   std::map<Key, KnotWait> waits_;
+  std::set<std::string> blockers_;
   size_t edges_ = 0;
 };
 
