@@ -485,16 +485,12 @@ void Book::check_invariants() const {
   }
 }
 
-// Returns an estimate; kNodeBytes is the assumed overhead of one map or set node.
+// Returns an estimate, in constant time. kNodeBytes is the assumed overhead of one map or set node,
+// and a task is in about as many sets as it has records.
 size_t Book::memory_bytes() const {
   constexpr size_t kNodeBytes = 64;
-  size_t bytes = workers_ * sizeof(Worker);
-  for (const auto& [number, run] : runs_) {
-    bytes += sizeof(Run) + 4 * kNodeBytes +
-             kNodeBytes * (run.waiting + run.running.size() + run.delayed.size() +
-                           run.blocked.size() + run.ended.size() + run.changed.size());
-  }
-  return bytes;
+  return workers_ * sizeof(Worker) + runs_.size() * (sizeof(Run) + 4 * kNodeBytes) +
+         table_.size() * kNodeBytes;
 }
 
 }  // namespace quorate::service::task
