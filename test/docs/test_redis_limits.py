@@ -5,7 +5,7 @@ import re
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 SOURCES = ["base/limits.h", "listener/byte_budget.h", "resp/command.h", "resp/transaction.cc",
-           "resp/protocol/server.h"]
+           "resp/protocol/server.h", "resp/blocked_pop.h"]
 # The beginning of each row, and the constants whose values it must show.
 ROWS = {
     "one command": ["kRequestBytesMax", "kRespArgumentsMax"],
@@ -29,6 +29,7 @@ ROWS = {
     "the time to receive one command": ["request_timeout"],
     "commands that are incomplete": ["kBytesMax"],
     "unread responses": ["kBytesMax"],
+    "keys that blocked commands wait for": ["kPositionsMax"],
     "names set with": ["kRespNameBytesMax"],
     "connections": [],
 }
