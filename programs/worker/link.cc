@@ -288,6 +288,10 @@ void Link::drain() {
 }
 
 void Link::leave() {
+  {
+    const std::lock_guard lock(mutex_);
+    has_left_ = true;
+  }
   client::Options options = options_;
   // Leaving is best effort. If the call fails, the cluster drops the worker when its lease expires.
   options.timeout = Duration::seconds(2);
@@ -307,14 +311,18 @@ Status Link::register_again(Calls& calls, uint64_t known) {
   const std::lock_guard alone(registering_);
   {
     const std::lock_guard lock(mutex_);
-    if (instance_ != known) {
+    if (instance_ != known || has_left_) {
       return Status::success();
     }
   }
   const Result<uint64_t> instance = calls.register_worker(offer_);
   RETURN_IF_ERROR(instance);
-  const std::lock_guard lock(mutex_);
+  std::unique_lock lock(mutex_);
   instance_ = *instance;
+  if (has_left_) {  // the registration may have arrived after the request to leave
+    lock.unlock();
+    leave();
+  }
   return Status::success();
 }
 

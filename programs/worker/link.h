@@ -145,6 +145,7 @@ class Link {
   Instant replaced_at_;  // when another process last took this worker's name
   int replaced_ = 0;     // how often another process has recently taken this worker's name
   bool drains_ = false;
+  bool has_left_ = false;  // leave() was called, so the worker must not register again
   bool ends_ = false;
   bool is_away_ = false;  // the cluster does not respond
   Status failure_;

@@ -260,6 +260,22 @@ def test_a_worker_that_is_told_to_stop_finishes_its_tasks(shared, tmp_path):
                     if (each["pool"], each["name"]) == ("default", worker.name)]
 
 
+def test_a_heartbeat_does_not_register_a_worker_that_has_left(shared, tmp_path):
+    class SlowFarewell(Proxy):
+        def serve(self, client, body):
+            response = self.send(client, body, dict(client.headers)).getresponse()
+            time.sleep(1.5 if client.command == "DELETE" else 0)  # longer than a heartbeat interval
+            client.answer(response.status, response.read())
+
+    fleet = Fleet(shared, tmp_path, 1, "--pool", "leaving")
+    worker, = fleet.workers
+    with SlowFarewell(shared.nodes[1]) as proxy:
+        worker.command[worker.command.index("--node") + 1] = proxy.address
+        with fleet:
+            assert worker.stop() == 0
+            assert not fleet.get("/v1/workers?pool=leaving")["workers"]
+
+
 def environment_of(pid):
     """Returns the environment of a process, or "" if it has exited."""
     try:
