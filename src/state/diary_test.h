@@ -46,7 +46,8 @@ class Diary {
     out += answer.text;
   }
 
-  Answer apply(Command command, const ApplyContext&) {
+  Answer apply(Command command, const ApplyContext& context) {
+    level = context.level;
     ++count_;
     table_.put(std::to_string(count_), command);
     if (command == "full" && count_ % 2 == 1) {
@@ -76,6 +77,7 @@ class Diary {
     return command.size();
   }
   void prefetch_more(uint64_t hint) const { fetched += "more" + std::to_string(hint) + " "; }
+  uint8_t level = 0;            // ApplyContext::level of the last command
   mutable std::string fetched;  // a log of the prefetch calls
   static inline std::string_view words = "not a word for the journal";
 

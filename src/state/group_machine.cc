@@ -185,7 +185,7 @@ Status GroupMachine::apply_some(std::string_view payload, const ApplyContext& st
   if (reader.level() > registry_.level() && !MUTANT(unknown_commands_are_refused)) {
     return Status(Code::kCorrupted, too_new(reader.level(), registry_.level()));
   }
-  level_ = std::max(level_, reader.level());
+  context.level = level_ = std::max(level_, reader.level());
   BatchCommand command;
   Ahead ahead(*this, payload);
   const size_t first = std::exchange(done, 0);
@@ -207,6 +207,7 @@ Status GroupMachine::apply_some(std::string_view payload, const ApplyContext& st
     }
     if (command.service == ServiceId::kNode) {
       context = sessions_.attended(stamped);  // a restore step may have changed token_floor
+      context.level = level_;
     }
     if (pace != nullptr) {
       pace->on_completed(stamped.index, static_cast<uint32_t>(ordinal));

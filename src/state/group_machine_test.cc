@@ -132,6 +132,17 @@ TEST(group_machine, a_command_that_this_release_does_not_know_is_a_failure_and_n
   }
 }
 
+TEST(group_machine, a_command_sees_the_highest_level_in_the_log_so_far) {
+  Group group;
+  const auto level_after = [&group](uint8_t level) {
+    group.apply({.service = ServiceId::kKv, .body = "word", .level = level});
+    return typed<Diary>(group.machine.service(ServiceId::kKv))->level;
+  };
+  EXPECT_EQ(level_after(0), 0);
+  EXPECT_EQ(level_after(1), 1);
+  EXPECT_EQ(level_after(0), 1);
+}
+
 TEST(group_machine, a_service_that_is_not_here_is_refused) {
   Group group;
   EXPECT_TRUE(contains(group.apply({.service = ServiceId::kMeta, .body = "x"}), "no such service"));

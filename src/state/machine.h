@@ -137,6 +137,9 @@ struct ApplyContext {
   Duration leapt = {};         // total of the timestamp jumps at leader changes
   Yielder* yielder = nullptr;  // null: a long command does not pause
   uint64_t token_floor = 0;
+  // The highest format level in the group's log so far. A limit that an older release lacks applies
+  // only from its own level on, because all replicas must reach the same result.
+  uint8_t level = kFormatLevel;
 
   [[nodiscard]] Stamp measured() const { return at - leapt; }
 };

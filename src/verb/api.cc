@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "verb/api.h"
 
+#include <algorithm>
+
 namespace quorate::verb {
 
 ApiBase::ApiBase(Proposer& proposer, ServiceId service)
@@ -34,7 +36,8 @@ void ApiBase::send_command(GroupId group, Encodable command, const CallOptions& 
   // send another command, which would otherwise overwrite the buffer.
   std::string body = std::exchange(scratch_, {});
   body.clear();
-  const uint8_t level = command.encode(command.verb, body);
+  // The active level enables the limits that older releases lack (ApplyContext::level).
+  const uint8_t level = std::max(command.encode(command.verb, body), proposer_.active_level());
   proposer_.propose({.group = group,
                      .service = service_,
                      .session = {},

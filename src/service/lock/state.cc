@@ -123,7 +123,7 @@ Answer State::run(const Acquire& command, const ApplyContext& context) {
         "there is no such owner, or its lease has expired; with a lease it would be created");
   }
   find_asked(command);
-  RETURN_IF_ERROR(check_acquire(command, owner));
+  RETURN_IF_ERROR(check_acquire(command, owner, context.level));
   const bool is_granted = is_free(command, owner);
   if (!is_granted && command.wait == Duration()) {
     return not_free();
@@ -176,14 +176,14 @@ void State::make_asked(const Acquire& command) {
   }
 }
 
-Status State::check_acquire(const Acquire& command, const Owner* owner) const {
+Status State::check_acquire(const Acquire& command, const Owner* owner, uint8_t level) const {
   for (size_t n = 0; n < asked_.size(); ++n) {
     RETURN_IF_ERROR(check_item(command.items[n], owner, asked_[n]));
   }
   if (owner == nullptr && owners_.size() >= limits::kLockOwnersMax) {
     return Status(Code::kQuotaExceeded, "the group has reached its limit of owners");
   }
-  if (holds_ + queued_ + command.items.size() > limits::kLockHoldsMax) {
+  if (holds_ + (level > 0 ? queued_ : 0) + command.items.size() > limits::kLockHoldsMax) {
     return Status(Code::kQuotaExceeded, "the group has reached its limit of locks");
   }
   const size_t held = owner == nullptr ? 0 : owner->held.size();
