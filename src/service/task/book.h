@@ -195,7 +195,7 @@ struct Worker {
   // Units in use of each named resource, such as "gpu". Unused resources have no entry.
   std::map<std::string, uint64_t, std::less<>> slots_used = {};
   bool is_touched = false;
-  mutable uint64_t idle_at = 0;  // value of Pool::changes when has_work() last found nothing
+  mutable uint64_t idle_at = 0;  // value of Pool::changes when a search last found nothing
 
   // reserve() and release() track the use of memory and named resources. Pool::use() tracks
   // processors.
@@ -249,7 +249,7 @@ struct Pool {
   std::set<RunTurn> order = {};                   // runs with waiting tasks, in scheduling order
   std::set<Room> rooms = {};  // workers in push mode (Take::push), the least busy first
   // Incremented on every change that could make a task available to an idle worker. This
-  // invalidates the cached results of has_work().
+  // invalidates the cached results of may_have_work().
   uint64_t changes = 1;
   uint64_t runs = 0;  // includes dropped runs that are not yet purged
   uint64_t cpu = 0;   // processors of all workers together

@@ -34,34 +34,34 @@ constexpr uint64_t kNeighboursMax = 256;
 // exceeds kScanBytesMax. So kScanBytesMax plus one batch must fit into a network frame.
 constexpr size_t kBatchBytesMax = limits::kScanBytesMax / 2;
 
-bool others_could_run(const Pool& pool, const Run& run, const Worker& worker, const Needs& needs) {
-  size_t left = limits::kTaskOthersSeenMax;
-  return std::any_of(pool.workers.begin(), pool.workers.end(), [&](const auto& entry) {
-    if (left == 0) {
-      return false;
-    }
-    --left;
-    const Worker& other = entry.second;
-    return &other != &worker && !other.record->draining && !is_unfit(run, other) &&
-           could_fit(other, needs);
-  });
+// may_have_work() cannot yield, and one query may call it for a thousand workers.
+constexpr uint64_t kQuickSearchStepsMax = 1'000;
+
+// Returns the cost of could_fit() and fits_now(), which compare each name that a task needs with
+// each name that the worker has.
+uint64_t fit_steps(const Worker& worker, const Needs& needs) {
+  constexpr uint64_t kComparisonsPerStep = 8;
+  const uint64_t comparisons = (needs.labels.size() + 1) * worker.record->labels.size() +
+                               needs.slots.size() * worker.record->slots.size() * 2;
+  return 1 + needs.locks.size() + needs.slots.size() + comparisons / kComparisonsPerStep;
 }
 
 // A shape is a distinct set of task requirements, which many runs may share. The search first finds
 // the shapes that the worker satisfies, so that each is checked once instead of once per run.
 class Search {
  public:
-  Search(const Book& book, const Worker& worker, uint64_t& steps)
-      : book_(book), pool_(*worker.pool), worker_(worker), steps_(steps) {
+  Search(const Book& book, const Worker& worker, uint64_t& steps, uint64_t steps_max)
+      : book_(book), pool_(*worker.pool), worker_(worker), steps_(steps), steps_max_(steps_max) {
     if (worker.record->draining || pool_.order.empty()) {
       return;
     }
-    for (const auto& [key, shape] : pool_.shapes) {
+    for (auto at = pool_.shapes.begin(); at != pool_.shapes.end() && !is_exhausted(); ++at) {
+      const auto& [key, shape] = *at;
       if (shape.waiting > 0 && could_fit(worker, shape.needs) &&
           fits_now(pool_, worker, shape.needs)) {
         fitting_.emplace_hint(fitting_.end(), key, &shape);
       }
-      count(1 + key.size() / 32);
+      count(shape.waiting > 0 ? fit_steps(worker, shape.needs) + key.size() / 32 : 1);
     }
   }
 
@@ -83,17 +83,15 @@ class Search {
     return std::nullopt;
   }
 
-  // Unlike first(), this function does not visit the runs that have no fitting shape.
-  [[nodiscard]] bool has_any() {
-    return std::ranges::any_of(fitting_, [this](const auto& entry) {
-      return std::ranges::any_of(entry.second->runs, [&](RunNumber number) {
-        const Run& run = book_.runs().at(number);
-        return run.stands && !is_unfit(run, worker_) &&
-               std::ranges::any_of(run.lines.at(entry.first), [&](const auto& turns) {
-                 return may_try(run, *entry.second, turns.first);
-               });
-      });
-    });
+  // Returns true if there is a task, or the search has run out of steps. Unlike first(), this
+  // function does not visit the runs that have no fitting shape.
+  [[nodiscard]] bool may_have_any() {
+    return is_exhausted() || std::ranges::any_of(fitting_, [this](const auto& entry) {
+             return std::ranges::any_of(entry.second->runs, [&](RunNumber number) {
+               count(2 + entry.first.size() / 32);
+               return has_task_in(book_.runs().at(number), *entry.second) || is_exhausted();
+             });
+           });
   }
 
  private:
@@ -102,14 +100,29 @@ class Search {
     book_.yields().add(steps);
   }
 
-  // A failed task is retried on the same worker only if no other worker could run it.
+  [[nodiscard]] bool is_exhausted() const { return steps_ >= steps_max_; }
+
+  [[nodiscard]] bool has_task_in(const Run& run, const Shape& shape) {
+    return run.stands && !is_unfit(run, worker_) &&
+           std::ranges::any_of(run.lines.at(shape.key),
+                               [&](const auto& turns) { return may_try(run, shape, turns.first); });
+  }
+
+  // A failed task is retried on the same worker only if the search finds no other that could run
+  // it.
   [[nodiscard]] bool may_try(const Run& run, const Shape& shape, std::string_view avoided) {
-    if (avoided != worker_.name) {
-      count(1);
-      return true;
+    count(1);
+    size_t left = avoided == worker_.name ? limits::kTaskOthersSeenMax : 0;
+    for (auto at = pool_.workers.begin(); at != pool_.workers.end() && left > 0 && !is_exhausted();
+         ++at, --left) {
+      const Worker& other = at->second;
+      count(fit_steps(other, shape.needs));
+      if (&other != &worker_ && !other.record->draining && !is_unfit(run, other) &&
+          could_fit(other, shape.needs)) {
+        return false;
+      }
     }
-    count(std::min(pool_.workers.size(), limits::kTaskOthersSeenMax));
-    return !others_could_run(pool_, run, worker_, shape.needs);
+    return true;
   }
 
   [[nodiscard]] std::optional<Choice> first_in(const Run& run) {
@@ -136,25 +149,32 @@ class Search {
   const Pool& pool_;
   const Worker& worker_;
   uint64_t& steps_;
+  const uint64_t steps_max_;
   std::map<std::string_view, const Shape*> fitting_;
 };
 
 }  // namespace
 
-std::optional<Choice> choose(const Book& book, const Worker& worker, uint64_t& steps) {
-  return Search(book, worker, steps).first();
+std::optional<Choice> choose(const Book& book, const Worker& worker, uint64_t& steps,
+                             uint64_t steps_max) {
+  const std::optional<Choice> choice = Search(book, worker, steps, steps_max).first();
+  if (!choice.has_value() && steps < steps_max) {
+    worker.idle_at = worker.pool->changes;
+  }
+  return choice;
 }
 
 // Thousands of idle workers may be checked after each log entry, so a negative result is cached
-// until the pool changes.
-bool has_work(const Book& book, const Worker& worker) {
+// until the pool changes. A search that is too long for this function is left to the worker's next
+// Take command, which can yield, and which caches its result too.
+bool may_have_work(const Book& book, const Worker& worker) {
   if (worker.idle_at == worker.pool->changes) {
     return false;
   }
   uint64_t steps = 0;
-  const bool has_any = Search(book, worker, steps).has_any();
-  worker.idle_at = has_any ? 0 : worker.pool->changes;
-  return has_any;
+  const bool may_have = Search(book, worker, steps, kQuickSearchStepsMax).may_have_any();
+  worker.idle_at = may_have ? 0 : worker.pool->changes;
+  return may_have;
 }
 
 // Builds a batch from the chosen task and the tasks that follow it in the run. Consecutive tasks

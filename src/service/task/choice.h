@@ -29,10 +29,12 @@ struct NewLeases {
 // Returns the task that the worker should run next, if any. Tasks are submitted in sets called
 // runs, which are searched in scheduling order (Pool::order) for a task that fits the worker.
 // Occasionally the search starts at a random run, so that runs of low priority do not starve.
-// Adds the work of the search to `steps`.
-[[nodiscard]] std::optional<Choice> choose(const Book& book, const Worker& worker, uint64_t& steps);
-// Returns true if choose() would find a task for the worker.
-[[nodiscard]] bool has_work(const Book& book, const Worker& worker);
+// Adds the work of the search to `steps`. From `steps_max` on, it compares no more requirements
+// with workers.
+[[nodiscard]] std::optional<Choice> choose(const Book& book, const Worker& worker, uint64_t& steps,
+                                           uint64_t steps_max = UINT64_MAX);
+// Returns false if a quick search shows that choose() would find no task for the worker.
+[[nodiscard]] bool may_have_work(const Book& book, const Worker& worker);
 // Returns a batch of at most `max` tasks that the worker can run in one process. The batch has the
 // chosen task, followed by later tasks of the same run.
 [[nodiscard]] std::vector<TaskNumber> batch_of(const Book& book, const Choice& choice, size_t max);

@@ -41,12 +41,12 @@ TEST_F(TaskChoice, a_task_returns_to_the_worker_on_which_it_failed_only_if_no_ot
 }
 
 TEST_F(TaskChoice, an_idle_worker_notices_each_new_task) {
-  EXPECT_FALSE(has_work(book, worker));
+  EXPECT_FALSE(may_have_work(book, worker));
   add(run, {.labels = {"gpu"}});
-  EXPECT_FALSE(has_work(book, worker));
-  EXPECT_FALSE(has_work(book, worker));
+  EXPECT_FALSE(may_have_work(book, worker));
+  EXPECT_FALSE(may_have_work(book, worker));
   add(run);
-  EXPECT_TRUE(has_work(book, worker));
+  EXPECT_TRUE(may_have_work(book, worker));
 }
 
 TEST_F(TaskChoice, a_batch_ends_at_another_family) {

@@ -3,11 +3,23 @@
 
 #include <algorithm>
 #include <set>
+#include <utility>
 
 #include "base/limits.h"
 #include "base/mutant.h"
 
 namespace quorate::service::task {
+
+void Dispatcher::begin(const ApplyContext& context) {
+  if (std::exchange(entry_, context.index) != context.index) {
+    search_steps_ = 0;
+  }
+  // At format level 0, other replicas may run a release without these limits.
+  const bool is_limited = context.level > 0;
+  hard_limit_ = is_limited ? limits::kTaskEntrySearchStepsMax : UINT64_MAX;
+  soft_limit_ =
+      is_limited ? std::min(search_steps_ + limits::kTaskSearchStepsMax, hard_limit_) : UINT64_MAX;
+}
 
 // Registers a worker. If the name is already registered, the new process inherits the task attempts
 // of the old process. The new process lists the attempts that it really has in its first Take
@@ -69,11 +81,10 @@ Result<NewLeases> Dispatcher::lease_tasks(const Take& command, const ApplyContex
   std::vector<Attempt> given;
   std::set<RunNumber> runs;
   size_t bytes = 0;
-  for (uint64_t seen = 0;
-       given.size() < command.limit && bytes < limits::kScanBytesMax &&
-       seen < limits::kTaskShapesSeenMax && search_steps_ < limits::kTaskSearchStepsMax;
+  for (uint64_t seen = 0; given.size() < command.limit && bytes < limits::kScanBytesMax &&
+                          seen < limits::kTaskShapesSeenMax && search_steps_ < soft_limit_;
        seen += pool.shapes.size()) {
-    const std::optional<Choice> choice = choose(book_, *worker, search_steps_);
+    const std::optional<Choice> choice = choose(book_, *worker, search_steps_, hard_limit_);
     if (!choice.has_value()) {
       break;
     }
@@ -121,7 +132,7 @@ void Dispatcher::push(std::string_view pool_name, const ApplyContext& context) {
   uint64_t seen = 0;
   for (auto at = pool.rooms.begin();
        at != pool.rooms.end() && left > 0 && seen < limits::kTaskShapesSeenMax &&
-       !pool.order.empty() && search_steps_ < limits::kTaskSearchStepsMax;
+       !pool.order.empty() && search_steps_ < soft_limit_;
        seen += pool.shapes.size()) {
     const Room room = *at;
     Worker& worker = *book_.find_worker(pool_name, room.worker);
@@ -129,7 +140,7 @@ void Dispatcher::push(std::string_view pool_name, const ApplyContext& context) {
       return;  // the workers are sorted, so the rest have no free processor either
     }
     const std::optional<Choice> choice = worker.batches.size() < limits::kTaskHeldMax
-                                             ? choose(book_, worker, search_steps_)
+                                             ? choose(book_, worker, search_steps_, hard_limit_)
                                              : std::nullopt;
     if (!choice.has_value()) {
       ++at;

@@ -34,7 +34,7 @@ class Dispatcher {
       : table_(table), due_(due), book_(book), tasks_(tasks), runs_(runs) {}
 
   // Must be called before each command, to renew its budget (limits::kTaskSearchStepsMax).
-  void begin() { search_steps_ = 0; }
+  void begin(const ApplyContext& context);
   Answer run(const Register& command, const ApplyContext& context);
   Answer run(const Return& command, const ApplyContext& context);
   Answer run(const Report& command, const ApplyContext& context);
@@ -76,7 +76,12 @@ class Dispatcher {
   Tasks& tasks_;
   Runs& runs_;
   LostWorkers lost_workers_;
-  uint64_t search_steps_ = 0;
+  Index entry_;                // the log entry that is being applied
+  uint64_t search_steps_ = 0;  // of all commands of that entry
+  // The current command begins no search once search_steps_ has reached the first limit, and cuts a
+  // search short at the second.
+  uint64_t soft_limit_ = UINT64_MAX;
+  uint64_t hard_limit_ = UINT64_MAX;
 };
 
 }  // namespace quorate::service::task

@@ -49,6 +49,45 @@ TEST_F(TaskDispatcher, a_push_goes_to_the_worker_with_the_most_free_processors) 
   EXPECT_EQ(worker.running(), 1u);
 }
 
+// The worker "large" needs a long search to find that none of the waiting tasks fits it.
+class TaskSearch : public TaskDispatcher {
+ protected:
+  TaskSearch() {
+    const std::vector<std::string_view> labels(limits::kTaskNeedsMax, "label");
+    dispatcher.run(Register{.worker = "large", .labels = labels}, next());
+    for (uint64_t cpu = 3; cpu < 1'000; ++cpu) {
+      add(run, {.cpu = cpu, .labels = labels});
+    }
+  }
+  size_t take_in_same_entry(std::string_view name) {
+    dispatcher.begin(context);
+    return dispatcher.lease_tasks({.worker = name}, context)->tasks.size();
+  }
+};
+
+TEST_F(TaskSearch, a_long_search_is_left_to_one_take) {
+  const Worker& large = *book.find_worker(kDefaultPool, "large");
+  EXPECT_TRUE(may_have_work(book, large));
+  EXPECT_EQ(take_in_same_entry("large"), 0u);
+  EXPECT_FALSE(may_have_work(book, large));
+  add(run);
+  EXPECT_TRUE(may_have_work(book, large));
+}
+
+TEST_F(TaskSearch, the_commands_of_an_entry_share_a_limit_from_level_1_on) {
+  add(run, {.cpu = 2});
+  for (const int level : {0, 1}) {
+    context.level = static_cast<uint8_t>(level);
+    for (int count = 0; count < 20; ++count) {
+      EXPECT_EQ(take_in_same_entry("large"), 0u);
+    }
+    EXPECT_EQ(take_in_same_entry("w"), level == 0 ? 1u : 0u);
+    next();
+  }
+  EXPECT_TRUE(may_have_work(book, worker));
+  EXPECT_EQ(take_in_same_entry("w"), 1u);
+}
+
 TEST_F(TaskDispatcher, a_worker_is_lost_only_without_a_heartbeat) {
   const TaskNumber task = add(run);
   lease_tasks({.worker = "w"});

@@ -16,7 +16,7 @@ namespace quorate::service::task {
 
 Answer State::apply(const Command& command, const ApplyContext& context) {
   runs_.begin();
-  dispatcher_.begin();
+  dispatcher_.begin(context);
   book_.yields().reset(context.yielder);
   Answer answer = std::visit([&](const auto& verb) { return run(verb, context); }, command);
   book_.yields().reset(nullptr);
@@ -574,7 +574,7 @@ uint64_t State::ready(std::string_view subject) const {
     const Worker* const worker = book_.find_worker(pool, name);
     const bool has_gone = worker == nullptr;
     const bool has_task =
-        !has_gone && (kind == kTakes ? has_work(book_, *worker)
+        !has_gone && (kind == kTakes ? may_have_work(book_, *worker)
                                      : !leased_after(book_, *worker, after).tasks.empty());
     return has_gone || has_task ? 1 : 0;
   }
