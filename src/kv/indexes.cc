@@ -2,6 +2,7 @@
 #include "kv/indexes.h"
 
 #include <algorithm>
+#include <array>
 #include <set>
 #include <utility>
 
@@ -36,6 +37,39 @@ std::string ordered_of(const IndexRecord& index, std::string_view value) {
   std::string ordered;
   (void)append_ordered(find_field(value, index.path), ordered);
   return ordered;
+}
+
+// For each index of a keyspace, the result of ordered_of().
+using IndexedValues = std::array<std::string, limits::kKvIndexesMax>;
+
+bool is_maintained(const IndexRecord& index) { return is_kept(index.stage); }
+bool is_enforced(const IndexRecord& index) { return index.unique && is_kept(index.stage); }
+
+// Parses `value` once for all indexes for which `is_wanted` is true. The others get an empty
+// string.
+IndexedValues indexed_values(std::span<const SecondaryIndexes::Index> indexes,
+                             bool (*is_wanted)(const IndexRecord&), std::string_view value) {
+  std::array<JsonField, limits::kKvIndexesMax> fields;
+  size_t count = 0;
+  for (size_t at = 0; at < indexes.size(); ++at) {
+    if (is_wanted(indexes[at].record)) {
+      fields[at].path = indexes[at].record.path;
+      count = at + 1;
+    }
+  }
+  find_fields(value, std::span(fields).first(count));
+  IndexedValues values;
+  for (size_t at = 0; at < count; ++at) {
+    // Indexes may share a path, and encoding a number with millions of digits is slow.
+    const auto first = static_cast<size_t>(
+        std::ranges::find(fields, fields[at].path, &JsonField::path) - fields.begin());
+    if (first < at) {
+      values[at] = values[first];
+    } else {
+      (void)append_ordered(fields[at].value, values[at]);
+    }
+  }
+  return values;
 }
 
 Status not_unique(std::string_view name) {
@@ -102,14 +136,18 @@ std::vector<KeyspaceId> SecondaryIndexes::keyspaces() const {
 uint64_t SecondaryIndexes::plan(KeyspaceId keyspace, std::string_view key, std::string_view before,
                                 std::string_view after) {
   ASSERT(planned_.empty());
-  uint64_t parsed = 0;
-  for (Index& index : changeable(keyspace)) {
+  const std::span<Index> indexes = changeable(keyspace);
+  const IndexedValues old_values = indexed_values(indexes, is_maintained, before);
+  const IndexedValues new_values = indexed_values(indexes, is_maintained, after);
+  uint64_t work = 0;
+  for (size_t at = 0; at < indexes.size(); ++at) {
+    Index& index = indexes[at];
     if (!is_kept(index.record.stage)) {
       continue;
     }
-    parsed += before.size() + after.size();
-    const std::string old_place = ordered_of(index.record, before);
-    const std::string new_place = ordered_of(index.record, after);
+    work += before.size() + after.size();
+    const std::string& old_place = old_values[at];
+    const std::string& new_place = new_values[at];
     if (old_place == new_place) {
       continue;
     }
@@ -121,7 +159,7 @@ uint64_t SecondaryIndexes::plan(KeyspaceId keyspace, std::string_view key, std::
       planned_.push_back({&index, (prefix + new_place).append(key), true});
     }
   }
-  return parsed;
+  return work;
 }
 
 void SecondaryIndexes::write_planned() {
@@ -161,12 +199,12 @@ bool SecondaryIndexes::is_taken(KeyspaceId keyspace, const std::string& prefix,
 
 Status SecondaryIndexes::check_unique(KeyspaceId keyspace, std::string_view key,
                                       std::string_view value, Stamp at) const {
-  for (const Index& index : of(keyspace)) {
-    if (!index.record.unique || !is_kept(index.record.stage) || MUTANT(index_lets_twins_in)) {
-      continue;
-    }
-    const std::string ordered = ordered_of(index.record, value);
-    if (!ordered.empty() &&
+  const std::span<const Index> indexes = of(keyspace);
+  const IndexedValues values = indexed_values(indexes, is_enforced, value);
+  for (size_t number = 0; number < indexes.size(); ++number) {
+    const Index& index = indexes[number];
+    const std::string& ordered = values[number];
+    if (!ordered.empty() && !MUTANT(index_lets_twins_in) &&
         is_taken(keyspace, entry_prefix(keyspace, index.record.number) + ordered, key, at)) {
       return not_unique(index.name);
     }
@@ -176,25 +214,30 @@ Status SecondaryIndexes::check_unique(KeyspaceId keyspace, std::string_view key,
 
 // Checks the batch against the unique indexes. Each item's indexed value must differ from the
 // values of other existing keys, and from those of the other items in the batch.
-Status SecondaryIndexes::check_unique(const PutMany& command, Stamp at) const {
-  for (const Index& index : of(command.keyspace)) {
-    if (!index.record.unique || !is_kept(index.record.stage) || MUTANT(unique_ignores_batches)) {
-      continue;
-    }
-    std::map<std::string, std::string_view> owners;
-    for (const PutMany::Item& item : command.items) {
-      const std::string ordered = ordered_of(index.record, item.value);
-      if (ordered.empty()) {
+Status SecondaryIndexes::check_unique(const PutMany& command, const ApplyContext& context) const {
+  const std::span<const Index> indexes = of(command.keyspace);
+  if (std::ranges::none_of(indexes, is_enforced, &Index::record) ||
+      MUTANT(unique_ignores_batches)) {
+    return Status::success();
+  }
+  std::vector<std::map<std::string, std::string_view>> owners(indexes.size());
+  for (const PutMany::Item& item : command.items) {
+    const IndexedValues values = indexed_values(indexes, is_enforced, item.value);
+    for (size_t number = 0; number < indexes.size(); ++number) {
+      if (values[number].empty()) {
         continue;
       }
-      const auto [owner, is_new] = owners.try_emplace(ordered, item.key);
+      const std::string prefix =
+          entry_prefix(command.keyspace, indexes[number].record.number) + values[number];
+      const auto [owner, is_new] = owners[number].try_emplace(values[number], item.key);
       // Look each value up only once, because thousands of expired keys may have it.
-      if (is_new ? is_taken(command.keyspace,
-                            entry_prefix(command.keyspace, index.record.number) + ordered, item.key,
-                            at)
+      if (is_new ? is_taken(command.keyspace, prefix, item.key, context.at)
                  : owner->second != item.key) {
-        return not_unique(index.name);
+        return not_unique(indexes[number].name);
       }
+    }
+    if (context.yielder != nullptr) {
+      (void)context.yielder->maybe_yield();
     }
   }
   return Status::success();
@@ -356,7 +399,7 @@ bool SecondaryIndexes::derive(const TableKeyParts& parts, std::string_view recor
   if (parts.name.front() == kDefinition) {
     Index index;
     index.name = parts.name.substr(1);
-    if (!parse_index(record, index.record)) {
+    if (!parse_index(record, index.record) || of(parts.keyspace).size() == limits::kKvIndexesMax) {
       return false;
     }
     indexes_[parts.keyspace].push_back(std::move(index));

@@ -51,7 +51,7 @@ class SecondaryIndexes {
   // Updating the indexes takes two calls. plan() computes the changes from the key's old and new
   // value, and must come before the key is changed, because `before` may point into the table.
   // write_planned() applies them afterwards. Pass an empty value for a missing key or a collection.
-  // plan() returns the number of bytes that it has parsed.
+  // plan() returns the work to charge: the size of both values, once for each index.
   [[nodiscard]] uint64_t plan(KeyspaceId keyspace, std::string_view key, std::string_view before,
                               std::string_view after);
   void write_planned();
@@ -72,7 +72,7 @@ class SecondaryIndexes {
   // Fails if writing `value` to `key` would violate a unique index.
   [[nodiscard]] Status check_unique(KeyspaceId keyspace, std::string_view key,
                                     std::string_view value, Stamp at) const;
-  [[nodiscard]] Status check_unique(const PutMany& command, Stamp at) const;
+  [[nodiscard]] Status check_unique(const PutMany& command, const ApplyContext& context) const;
   // REQUIRES: the keyspace was not dropped.
   void check_invariants(KeyspaceId keyspace) const;
 

@@ -1,7 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "kv/json_field.h"
 
-#include <utility>
+#include <algorithm>
+#include <array>
+#include <bit>
+#include <functional>
 
 #include "base/assert.h"
 #include "base/limits.h"
@@ -29,25 +32,33 @@ uint32_t code_unit(std::string_view text, size_t at) {
 }
 
 // A single-pass, recursive-descent JSON parser. Each method starts at the first byte of its
-// element, consumes the element, and returns false if it is not valid JSON.
+// element, consumes the element, and returns false if it is not valid JSON. A text can have
+// millions of elements, and inlining the methods for scalars halves the time that it blocks the
+// loop.
 class Walk {
  public:
-  explicit Walk(std::string_view json) : left_(json) {}
+  Walk(std::string_view json, std::span<JsonField> fields) : left_(json), fields_(fields) {
+    for (size_t at = 0; at < fields.size(); ++at) {
+      for (std::string_view rest = fields[at].path; !rest.empty();) {
+        const std::string_view name = rest.substr(0, rest.find('.'));
+        candidates_[bucket_of(name)] |= uint32_t{1} << at;
+        rest.remove_prefix(std::min(name.size() + 1, rest.size()));
+      }
+    }
+  }
 
-  bool run(std::string_view path) {
+  bool run() {
     skip_blanks();
-    if (!value(path, !path.empty(), 0)) {
+    if (!value({(uint32_t{1} << fields_.size()) - 1, 0}, 0)) {
       return false;
     }
     skip_blanks();
     return left_.empty();
   }
-  [[nodiscard]] JsonScalar found() const { return found_; }
   // Parses a text that consists of one scalar.
-  bool run_scalar() {
+  bool run_scalar(JsonScalar& found) {
     skip_blanks();
-    is_wanted_ = true;
-    if (left_.empty() || left_.front() == '{' || left_.front() == '[' || !scalar()) {
+    if (left_.empty() || !scalar(found)) {
       return false;
     }
     skip_blanks();
@@ -55,26 +66,36 @@ class Walk {
   }
 
  private:
-  // Parses any JSON value. `is_on_path` is true if the field names that lead to this value match
-  // the beginning of the wanted path; `path` is then the rest of that path.
-  bool value(std::string_view path, bool is_on_path, size_t depth) {
+  // The wanted fields whose paths begin with the names that lead to the current value.
+  struct Match {
+    uint32_t fields = 0;  // a bit for each element of fields_
+    size_t bytes = 0;     // the length of those names, with a dot after each
+  };
+
+  [[gnu::always_inline]] bool value(Match match, size_t depth) {
     if (left_.empty() || depth > limits::kJsonDepthMax) {
       return false;
     }
     if (left_.front() == '{') {
-      return object(is_on_path ? path : std::string_view(), depth);
+      return object(match, depth);
     }
     if (left_.front() == '[') {
       return array(depth);
     }
-    is_wanted_ = is_on_path && path.empty();
-    return scalar();
+    JsonScalar found;
+    if (!scalar(found)) {
+      return false;
+    }
+    for (uint32_t bits = match.fields; bits != 0; bits &= bits - 1) {
+      JsonField& field = fields_[static_cast<size_t>(std::countr_zero(bits))];
+      if (field.path.size() + 1 == match.bytes) {
+        field.value = found;
+      }
+    }
+    return true;
   }
 
-  bool object(std::string_view path, size_t depth) {
-    const size_t dot = path.find('.');
-    const std::string_view name = path.substr(0, dot);
-    const std::string_view rest = dot == std::string_view::npos ? "" : path.substr(dot + 1);
+  bool object(Match match, size_t depth) {
     (void)consume('{');
     skip_blanks();
     if (consume('}')) {
@@ -82,27 +103,46 @@ class Walk {
     }
     do {
       skip_blanks();
-      is_wanted_ = false;
-      std::string_view key;
-      if (!string(key)) {
+      std::string_view name;
+      if (!string(name)) {
         return false;
-      }
-      const bool is_it = !path.empty() && is_named(key, name);
-      if (is_it) {
-        // If a name occurs twice, the last occurrence wins.
-        found_ = {};
       }
       skip_blanks();
       if (!consume(':')) {
         return false;
       }
       skip_blanks();
-      if (!value(rest, is_it, depth + 1)) {
+      if (!value(match.fields == 0 ? match : enter_member(match, name), depth + 1)) {
         return false;
       }
       skip_blanks();
     } while (consume(','));
     return consume('}');
+  }
+
+  // Narrows the match to the paths that continue with `name`. Their values are cleared, because if
+  // a name occurs twice, the last occurrence wins.
+  Match enter_member(Match outer, std::string_view name) {
+    if (std::ranges::find(name, '\\') != name.end()) {
+      unescaped_ = unescape(name);
+      name = unescaped_;
+    }
+    if (name.empty() || std::ranges::find(name, '.') != name.end()) {
+      return {};
+    }
+    const size_t end = outer.bytes + name.size();
+    Match inner{0, end + 1};
+    for (uint32_t bits = outer.fields & candidates_[bucket_of(name)]; bits != 0; bits &= bits - 1) {
+      const auto at = static_cast<size_t>(std::countr_zero(bits));
+      const std::string_view path = fields_[at].path;
+      const bool ends_there = path.size() == end || (path.size() > end && path[end] == '.');
+      if (ends_there &&
+          std::ranges::equal(name, path.substr(outer.bytes, name.size()), std::equal_to())) {
+        inner.fields |= uint32_t{1} << at;
+        fields_[at].value = {};
+      }
+    }
+    return inner;
   }
 
   bool array(size_t depth) {
@@ -113,7 +153,7 @@ class Walk {
     }
     do {
       skip_blanks();
-      if (!value({}, false, depth + 1)) {
+      if (!value({}, depth + 1)) {
         return false;
       }
       skip_blanks();
@@ -121,8 +161,7 @@ class Walk {
     return consume(']');
   }
 
-  bool scalar() {
-    JsonScalar it;
+  [[gnu::always_inline]] bool scalar(JsonScalar& it) {
     switch (left_.front()) {
       case '"': it.kind = JsonScalar::Kind::kString; break;
       case 't': it.kind = JsonScalar::Kind::kTrue; break;
@@ -130,21 +169,16 @@ class Walk {
       case 'n': it.kind = JsonScalar::Kind::kNull; break;
       default: it.kind = JsonScalar::Kind::kNumber; break;
     }
-    bool is_good = false;
     switch (it.kind) {
-      case JsonScalar::Kind::kString: is_good = string(it.text); break;
-      case JsonScalar::Kind::kTrue: is_good = word("true"); break;
-      case JsonScalar::Kind::kFalse: is_good = word("false"); break;
-      case JsonScalar::Kind::kNull: is_good = word("null"); break;
-      default: is_good = number(it.text); break;
+      case JsonScalar::Kind::kString: return string(it.text);
+      case JsonScalar::Kind::kTrue: return word("true");
+      case JsonScalar::Kind::kFalse: return word("false");
+      case JsonScalar::Kind::kNull: return word("null");
+      default: return number(it.text);
     }
-    if (is_good && is_wanted_) {
-      found_ = it;
-    }
-    return is_good;
   }
 
-  bool string(std::string_view& text) {
+  [[gnu::always_inline]] bool string(std::string_view& text) {
     if (!consume('"')) {
       return false;
     }
@@ -184,8 +218,8 @@ class Walk {
     return 6;
   }
 
-  bool number(std::string_view& text) {
-    const std::string_view all = left_;
+  [[gnu::always_inline]] bool number(std::string_view& text) {
+    const char* const begin = left_.data();
     (void)consume('-');
     if (!consume('0') && !digits()) {
       return false;
@@ -199,11 +233,11 @@ class Walk {
         return false;
       }
     }
-    text = all.substr(0, all.size() - left_.size());
+    text = {begin, left_.data()};
     return true;
   }
 
-  bool digits() {
+  [[gnu::always_inline]] bool digits() {
     size_t count = 0;
     while (count < left_.size() && is_digit(left_[count])) {
       ++count;
@@ -218,26 +252,31 @@ class Walk {
     return is_it;
   }
 
-  bool consume(char c) {
-    const bool is_it = !left_.empty() && left_.front() == c;
-    left_.remove_prefix(is_it ? 1 : 0);
-    return is_it;
+  [[gnu::always_inline]] bool consume(char c) {
+    if (left_.empty() || left_.front() != c) {
+      return false;
+    }
+    left_.remove_prefix(1);
+    return true;
   }
 
-  void skip_blanks() {
+  [[gnu::always_inline]] void skip_blanks() {
     while (!left_.empty() && (left_.front() == ' ' || left_.front() == '\t' ||
                               left_.front() == '\n' || left_.front() == '\r')) {
       left_.remove_prefix(1);
     }
   }
 
-  static bool is_named(std::string_view key, std::string_view name) {
-    return key.find('\\') == std::string_view::npos ? key == name : unescape(key) == name;
+  static constexpr size_t kBuckets = 64;
+  static size_t bucket_of(std::string_view name) {
+    return name.empty() ? 0 : (name.size() * 11 + static_cast<uint8_t>(name.back())) % kBuckets;
   }
 
   std::string_view left_;
-  JsonScalar found_;
-  bool is_wanted_ = false;  // the next scalar is the one at the path
+  // For each hash of a name, the fields whose paths contain such a name, as in Match::fields.
+  std::array<uint32_t, kBuckets> candidates_ = {};
+  const std::span<JsonField> fields_;
+  std::string unescaped_;
 };
 
 void append_utf8(uint32_t point, std::string& out) {
@@ -280,14 +319,24 @@ size_t append_escaped(std::string_view text, size_t at, std::string& out) {
 
 }  // namespace
 
+void find_fields(std::string_view json, std::span<JsonField> fields) {
+  ASSERT(fields.size() < 32);
+  if (!fields.empty() && !Walk(json, fields).run()) {
+    for (JsonField& field : fields) {
+      field.value = {};
+    }
+  }
+}
+
 JsonScalar find_field(std::string_view json, std::string_view path) {
-  Walk walk(json);
-  return walk.run(path) ? walk.found() : JsonScalar();
+  JsonField field{path};
+  find_fields(json, {&field, 1});
+  return field.value;
 }
 
 JsonScalar parse_scalar(std::string_view json) {
-  Walk walk(json);
-  return walk.run_scalar() ? walk.found() : JsonScalar();
+  JsonScalar found;
+  return Walk(json, {}).run_scalar(found) ? found : JsonScalar();
 }
 
 std::string unescape(std::string_view text) {

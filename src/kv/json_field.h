@@ -1,9 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
-// Reads one field of a JSON text without building a tree or converting numbers. An index needs this
+// Reads fields of a JSON text without building a tree or converting numbers. An index needs this
 // for each value that is written.
 #pragma once
 
 #include <cstdint>
+#include <span>
 #include <string>
 #include <string_view>
 
@@ -24,6 +25,14 @@ struct JsonScalar {
 // `json` is invalid or nested deeper than limits::kJsonDepthMax. If a name occurs twice, the last
 // one counts.
 [[nodiscard]] JsonScalar find_field(std::string_view json, std::string_view path);
+
+struct JsonField {
+  std::string_view path = {};
+  JsonScalar value = {};
+};
+// Sets the value of each field as find_field() would, but parses the text only once.
+// REQUIRES: there are fewer than 32 fields, and they have no values yet.
+void find_fields(std::string_view json, std::span<JsonField> fields);
 
 // Decodes the escape sequences of a JSON string to UTF-8. An unpaired surrogate becomes U+FFFD.
 // REQUIRES: `text` is the text of a string scalar from find_field() or parse_scalar().

@@ -47,6 +47,16 @@ TEST(json_field, a_scalar_is_found_by_its_path) {
   }
 }
 
+TEST(json_field, one_pass_finds_fields_whose_paths_overlap) {
+  JsonField fields[] = {{"a.b"}, {"a"}, {"a.bc"}, {"ab"}, {"a.b"}, {"c.d"}, {"ab.c"}, {"a.x"}, {}};
+  find_fields(R"({"a":{"x":9},"ab":1,"a":{"b":2,"bc":3},"c.d":4,"":5,"e":{"b":6}})", fields);
+  std::string found;
+  for (const JsonField& field : fields) {
+    found += field.value.kind == Kind::kNone ? "-" : field.value.text;
+  }
+  EXPECT_EQ(found, "2-312----");
+}
+
 TEST(json_field, what_is_no_json_has_no_fields) {
   const char* const rows[] = {"",
                               R"({"a":1)",

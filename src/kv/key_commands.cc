@@ -128,7 +128,7 @@ Status KeyCommands::check_many(const PutMany& command, const ApplyContext& conte
     bytes -= static_cast<int64_t>(item.key.size() + handle.item.value_bytes);
   }
   RETURN_IF_ERROR(keys_.spaces().check_room(command.keyspace, keys, bytes));
-  return keys_.indexes().check_unique(command, context.at);
+  return keys_.indexes().check_unique(command, context);
 }
 
 // In a keyspace with a quota, each lookup may remove a thousand expired keys, so a batch can take

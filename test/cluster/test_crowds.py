@@ -223,6 +223,34 @@ def workers_that_take_a_thousand_tasks_behind_the_largest_number_of_runs(api):
 
 
 @scenario
+def idle_workers_that_almost_fit_the_largest_requirements(api):
+    names = [f"{number:0255}" for number in range(64)]
+    slots = [{"name": name, "count": 1} for name in names]
+    with contextlib.ExitStack() as stack:
+        for number in range(100):
+            api.call("PUT", f"workers/idle{number}", slots=slots, labels=names, lease="1h")
+            link = stack.enter_context(contextlib.closing(Api(api.node).link))
+            link.request("POST", f"/v1/workers/idle{number}/take", json.dumps({"wait": "60s"}))
+        yield
+        api.call("POST", "runs/r/tasks", tasks=[
+            {"name": "t", "slots": slots, "labels": [*names[1:], f"missing{number}"]}
+            for number in range(200)])
+        api.call("POST", "runs/r/tasks", tasks=[{"name": "t", "labels": ["idle99"]}])
+        assert len(json.load(link.getresponse())["tasks"]) == 1
+
+
+@scenario
+def the_largest_document_under_all_unique_indexes(api):
+    client = redis.Redis(port=api.node.resp)
+    for number in range(16):
+        api.call("POST", "kv:create_index", index=f"i{number}", field=f"f{number}", unique=True)
+    document = '{"f0":1,"list":[' + "0," * 4_000_000 + "0]}"
+    client.set("key", document)
+    yield
+    client.set("key", document)
+
+
+@scenario
 def cancelling_tasks_on_which_many_others_depend(api):
     first = list(range(1, 1_001))
     api.call("POST", "runs/r/tasks", tasks=[{"name": f"t{number}"} for number in first])
