@@ -36,12 +36,13 @@ bool all_commands(std::string_view commands, Accepts&& accepts) {
 // Parses a JSON scalar, and encodes it as an index stores it (ordered.h). Returns an empty string
 // if `value` is unset. `name` is the name of the field, for the error message.
 Result<std::string> ordered(const std::optional<std::string_view>& value, const char* name) {
+  constexpr size_t kFramingBytes = 3;  // the type and the terminator of a text
   std::string bytes;
   if (value.has_value() && !append_ordered(parse_scalar(*value), bytes)) {
     return Status(Code::kInvalidArgument,
                   "'" + std::string(name) +
                       "' must be text, a number, true, false or null, of at most " +
-                      std::to_string(limits::kKvIndexedBytesMax) + " bytes");
+                      std::to_string(limits::kKvIndexedBytesMax - kFramingBytes) + " bytes");
   }
   return bytes;
 }

@@ -159,3 +159,20 @@ def test_values_that_are_not_unique_fail_a_unique_index(shared, http):
     assert run(shared, "kv", "drop-index", "ages", "--keyspace", "twice").returncode == 0
     listed = run(shared, "kv", "indexes", "--keyspace", "twice")
     assert listed.returncode == 0 and b"ready" not in listed.stdout
+
+
+def test_a_search_does_not_round_its_number(shared, http):
+    numbers = [str(10**20), str(10**20 + 1), str(-2**63 - 1), "0.1", "0.10000000000000000001",
+               "0.9868011474609375", "1.2345678901234567e-300"]
+    assert http.post("/v1/keyspaces", json={"name": "exact"}).is_success
+    assert http.post("/v1/kv:create_index?keyspace=exact",
+                     json={"index": "n", "field": "n"}).is_success
+    for number in numbers:
+        assert http.put(f"/v1/kv/k{number}?keyspace=exact", content=f'{{"n":{number}}}').is_success
+    for number in numbers:
+        found = http.post("/v1/kv:find?keyspace=exact",
+                          content=f'{{"index":"n","equals":{number}}}')
+        assert [item["key"] for item in found.json()["items"]] == [f"k{number}"]
+        done = run(shared, "kv", "find", "n", f"--from={number}", f"--to={number}",
+                   "--keyspace=exact", "--keys-only")
+        assert done.stdout.decode().split() == [f"k{number}"], done.stderr

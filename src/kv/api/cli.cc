@@ -12,6 +12,7 @@
 #include "cli/commands.h"
 #include "cli/verb_commands.h"
 #include "kv/form.h"
+#include "kv/json_field.h"
 
 namespace quorate::cli {
 
@@ -271,11 +272,21 @@ const Command kKvCommands[] = {
     command_of<kv::Stats>({"stats", "", "Example:\n  quorate kv stats --json"}),
 };
 
-// Parses a JSON number, true, false, null or "text". Any other word is taken as a string.
-json::value scalar_of(const std::string& word) {
-  json::value value = parse_json(word);
-  const bool is_word = value.is_null() && word != "null";
-  return is_word || value.is_object() || value.is_array() ? json::value(word) : value;
+// Returns the JSON text for a number, true, false, null or "text". Any other word is taken as a
+// string. A json::value would round a number to a double.
+std::string scalar_of(const std::string& word) {
+  const bool is_json = kv::parse_scalar(word).kind != kv::JsonScalar::Kind::kNone;
+  return is_json ? word : json::serialize(json::value(word));
+}
+
+// Like json::serialize(), but inserts the results of scalar_of() as they are.
+std::string serialize_fields(const json::object& fields) {
+  std::string members;
+  for (const auto& [name, field] : fields) {
+    members += (members.empty() ? "\"" : ",\"") + std::string(name) + "\":";
+    members += kv::takes_scalar(name) ? std::string(field.get_string()) : json::serialize(field);
+  }
+  return "{" + members + "}";
 }
 
 // Converts the command-line text of a field to JSON, and stores it in `fields`. `shown` is the name
@@ -293,7 +304,7 @@ Status put_field(const VerbInfo& verb, const FieldInfo& field, const std::string
   } else if (kv::takes_bytes(name) && name != "key") {
     put_bytes(fields, name, text);
   } else {
-    fields[name] = kv::takes_scalar(name) ? scalar_of(text) : json::value(text);
+    fields[name] = kv::takes_scalar(name) ? scalar_of(text) : text;
   }
   return Status::success();
 }
@@ -333,7 +344,7 @@ Result<client::Answer> send_verb(Session& session, const VerbInfo& verb, const j
   Target target = target_of(session, path);
   client::Call call{.method = std::string(method), .body = std::move(value)};
   if (kv::has_json_body(verb.verb)) {
-    call.body = json::serialize(fields);
+    call.body = serialize_fields(fields);
     call.reads = verb.is_query;
   } else {
     for (const auto& [name, field] : fields) {

@@ -155,7 +155,9 @@ auto read_options_of(const Request& request) {
 class VerbReader {
  public:
   [[gnu::noinline]] VerbReader(const Asked& asked, bool has_json_body)
-      : keyspace_(asked.keyspace), query_(asked.request, texts_) {
+      : keyspace_(asked.keyspace),
+        query_(asked.request, texts_),
+        json_(body_, texts_, asked.request.body) {
     if (has_json_body) {
       Result<boost::json::object> parsed = parse_object(asked.request.body);
       parse_status_ = parsed.status();
@@ -182,7 +184,7 @@ class VerbReader {
   Status parse_status_;
   kv::Texts texts_;
   KvQuery query_;
-  KvBody json_{body_, texts_};
+  KvBody json_;
   verb::FieldSource* source_ = &query_;
 };
 

@@ -7,6 +7,7 @@
 #include <span>
 
 #include "base/text.h"
+#include "kv/json_field.h"
 
 namespace quorate::http {
 
@@ -132,7 +133,9 @@ std::optional<std::string_view> KvBody::text(const Field& field) {
   }
   const json::value* const value = find(field.name);
   if (value != nullptr && kv::takes_scalar(field.name)) {
-    return texts_.emplace_front(json::serialize(*value));
+    // An index compares numbers exactly, but the parser has rounded this one to a double.
+    return value->is_double() ? kv::find_field(json_, field.name).text
+                              : std::string_view(texts_.emplace_front(json::serialize(*value)));
   }
   const auto text = string_of(value, field.name);
   if (kv::takes_bytes(field.name)) {

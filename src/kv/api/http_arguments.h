@@ -44,7 +44,9 @@ class KvQuery final : public verb::FieldSource {
 // list item, since a batch may have thousands.
 class KvBody final : public verb::FieldSource {
  public:
-  KvBody(const boost::json::object& object, kv::Texts& texts) : object_(object), texts_(texts) {}
+  // `json` is the text of the object. Only the fields of kv::takes_scalar() need it.
+  KvBody(const boost::json::object& object, kv::Texts& texts, std::string_view json = {})
+      : object_(object), texts_(texts), json_(json) {}
 
   std::optional<std::string_view> text(const verb::Field& field) override;
   std::optional<uint64_t> number(const verb::Field& field) override;
@@ -65,6 +67,7 @@ class KvBody final : public verb::FieldSource {
 
   const boost::json::object& object_;
   kv::Texts& texts_;
+  const std::string_view json_;
   // Set if this object reads one item of a list. list_ is then the name of that list.
   const boost::json::value* item_ = nullptr;
   std::string_view list_;
