@@ -215,7 +215,7 @@ Answer RedisPart::run(const Run& command, const ApplyContext& context) {
   Result<Ran> ran = perform(command, session);
   keys_.add_steps(session.steps);
   Status refusal = ran.status();
-  if (ran.ok() && ran->end == Ran::End::kDone) {
+  if (ran.ok() && (ran->end == Ran::End::kDone || ran->end == Ran::End::kBlocked)) {
     if (is_atomic) {
       refusal = store.commit();
     } else {
@@ -275,7 +275,7 @@ Result<Ran> RedisPart::perform(const Run& run, redis::Session& session) {
   session.db = run.db;
   session.level = run.level;
   session.seed = run.seed;
-  session.may_block = run.kind == Run::Kind::kBlocking;  // run() refuses a speculative wait
+  session.may_block = run.kind == Run::Kind::kBlocking;
   has_unacked_pop_ = false;
   const uint64_t decompressed_bytes = decompressed_by_compares(run, session.now);
   if (decompressed_bytes > limits::kKvWorkBytesMax) {

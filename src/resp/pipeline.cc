@@ -309,7 +309,7 @@ void Pipeline::on_answer(const kv::Ran& ran) {
     // A read-only query stops at a command that needs to write or takes too long. Here that was the
     // first command, so resend the batch as a write. Mark a slow read as speculative: the leader
     // then runs it in time slices, and logs only its effects, of which there are none. Blocking
-    // commands are the exception, because a speculative one can neither wait nor keep its element.
+    // commands are the exception, because a speculative pop could not be put back.
     sent_.writes = true;
     sent_.has_speculative = sent_.has_speculative || (ran.end == kv::Ran::End::kTooLong &&
                                                       sent_.run.kind != kv::Run::Kind::kBlocking);
