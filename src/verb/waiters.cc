@@ -426,7 +426,20 @@ void Waiters::poll(Instant now) {
     const std::shared_ptr<Waiting> waiting = waits_.at(id);
     forget_end(id, *waiting);
     const bool is_busy = waiting->choice != nullptr && waiting->choice->is_asked;
-    if (!waiting->is_asked && !is_busy) {  // otherwise the response ends the wait
+    if (waiting->is_asked || is_busy) {
+      continue;  // the response ends the wait
+    }
+    // An empty result needs evidence: an attempt that found nothing, or a replica that is current.
+    // Otherwise it would hide that this node is cut off, and the client would never try another
+    // node. Without evidence, the client gets the result of one last attempt.
+    const auto found_nothing = [this](uint64_t each) { return !waits_.at(each)->index.none(); };
+    const bool was_empty = waiting->choice == nullptr
+                               ? found_nothing(id)
+                               : std::ranges::any_of(waiting->choice->waits, found_nothing);
+    if (!was_empty && (waiting->has_failed ||
+                       proposer_.read_here(waiting->wait.group, service_, {}).machine == nullptr)) {
+      attempt(id);
+    } else {
       end(id);
       waiting->wait.expire();
     }

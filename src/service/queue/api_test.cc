@@ -204,6 +204,15 @@ TEST_F(QueueApiTest, a_wait_outlives_a_leader_that_is_gone) {
   EXPECT_EQ(a, "x");
 }
 
+TEST_F(QueueApiTest, a_wait_that_never_reaches_the_group_does_not_report_an_empty_queue) {
+  send("x");
+  group.weather = Status(Code::kUnavailable, "no leader");
+  (void)consume(a);
+  poll(kSoon);
+  EXPECT_EQ(a, "unavailable: no leader");
+  EXPECT_EQ(api.waiters().waiting(), 0u);
+}
+
 TEST_F(QueueApiTest, without_a_replica_the_leader_is_asked_after_a_notice_and_once_a_second) {
   group.reads_here = group.owes_notification = false;
   (void)consume(a, 1, Instant::never());

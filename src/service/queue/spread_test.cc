@@ -53,9 +53,11 @@ class ManyGroups final : public Proposer, public AnswerSink {
       listener_->on_applied(GroupId(group));
     }
   }
-  LocalRead read_here(GroupId group, ServiceId service, ReadMode) override {
-    return reads_here ? LocalRead{machine(group).service(service), now, {group, index_, {}, {}}}
-                      : LocalRead{};
+  LocalRead read_here(GroupId group, ServiceId service, ReadMode mode) override {
+    const bool is_stale = failing.contains(group) && mode.consistency != Consistency::kEventual;
+    return reads_here && !is_stale
+               ? LocalRead{machine(group).service(service), now, {group, index_, {}, {}}}
+               : LocalRead{};
   }
   [[nodiscard]] uint32_t groups() const override { return static_cast<uint32_t>(groups_.size()); }
   [[nodiscard]] GroupId group_of_slot(uint16_t slot) const override {
@@ -112,6 +114,23 @@ class QueueSpreadTest : public ::testing::Test {
   ManyGroups groups{4};
   Api<State> api{groups};
 };
+
+TEST_F(QueueSpreadTest, a_node_that_is_cut_off_does_not_report_that_the_partitions_are_empty) {
+  make();
+  EXPECT_TRUE(consume_now(1).empty());
+  for (uint32_t group = 1; group <= groups.groups(); ++group) {
+    groups.failing[GroupId(group)] = Status(Code::kUnavailable, "no leader");
+  }
+  const Instant until = Instant() + Duration::seconds(1);
+  std::vector<Code> codes;
+  (void)api.call(Consume{.queue = "q"}, {.until = until},
+                 [&codes](const Result<Delivered>& answer, const Origin&) {
+                   codes.push_back(answer.status().code());
+                 });
+  api.waiters().poll(until);
+  EXPECT_EQ(codes, std::vector{Code::kUnavailable});
+  EXPECT_EQ(api.waiters().waiting(), 0u);
+}
 
 TEST_F(QueueSpreadTest, a_retry_at_a_node_that_lags_is_not_taken_for_another_request) {
   groups.reads_here = false;
