@@ -166,7 +166,7 @@ std::optional<Keyspace> Keyspaces::find_here(const std::string& name) const {
   return keyspace.ok() ? std::optional<Keyspace>(std::move(*keyspace)) : std::nullopt;
 }
 
-void Keyspaces::resolve(const std::string& name, Done<KeyspaceId> done) {
+void Keyspaces::resolve(const std::string& name, Done<KeyspaceId> done, bool is_internal) {
   const redis::Db db = database_named(name);
   const std::string parent = parent_name(name);
   if (is_default(parent)) {
@@ -182,13 +182,20 @@ void Keyspaces::resolve(const std::string& name, Done<KeyspaceId> done) {
     enter(*here, finish);
     return;
   }
-  find_catalogued(parent, [this, finish](const Status& status, const Keyspace& found) {
-    if (status.ok()) {
-      enter(found, finish);
-    } else {
-      (*finish)(status, {});
-    }
-  });
+  find_catalogued(
+      parent,
+      [this, finish, is_internal](const Status& status, Keyspace found) {
+        // Internal work does not finish a change of the settings, which the node might refuse.
+        if (is_internal && found.settings.stage == KeyspaceSettings::Stage::kSettling) {
+          found.settings.stage = KeyspaceSettings::Stage::kReady;
+        }
+        if (status.ok()) {
+          enter(found, finish);
+        } else {
+          (*finish)(status, {});
+        }
+      },
+      is_internal);
 }
 
 void Keyspaces::enter(const Keyspace& found, const Shared& done) {
@@ -217,20 +224,22 @@ void Keyspaces::find(const std::string& name, Done<Keyspace> done) {
   find_catalogued(name, std::move(done));
 }
 
-void Keyspaces::find_catalogued(const std::string& name, Done<Keyspace> done) {
-  meta_.query(meta::GetObject{ServiceId::kKv, name}, {},
-              [name, done = std::move(done)](const meta::Answer& answer, const Origin&) mutable {
-                Result<Keyspace> found = catalogued(answer);
-                if (found.ok()) {
-                  done({}, *found);
-                } else if (found.status().code() != Code::kNotFound) {
-                  done(found.status(), {});
-                } else if (is_default(name)) {
-                  done({}, default_keyspace());
-                } else {
-                  done(no_such(name), {});
-                }
-              });
+void Keyspaces::find_catalogued(const std::string& name, Done<Keyspace> done, bool is_internal) {
+  meta_.query(
+      meta::GetObject{ServiceId::kKv, name}, {},
+      [name, done = std::move(done)](const meta::Answer& answer, const Origin&) mutable {
+        Result<Keyspace> found = catalogued(answer);
+        if (found.ok()) {
+          done({}, *found);
+        } else if (found.status().code() != Code::kNotFound) {
+          done(found.status(), {});
+        } else if (is_default(name)) {
+          done({}, default_keyspace());
+        } else {
+          done(no_such(name), {});
+        }
+      },
+      is_internal);
 }
 
 void Keyspaces::list(const std::string& after, uint32_t limit, Done<List> done, ReadMode mode) {

@@ -100,7 +100,8 @@ class Keyspaces {
 
   // Maps a name to a keyspace id, and registers the keyspace's groups with the Api. This runs for
   // every request, so it tries the local copy of the catalogue before asking the meta group.
-  void resolve(const std::string& name, Done<KeyspaceId> done);
+  // For `is_internal`, see state::Command::is_internal.
+  void resolve(const std::string& name, Done<KeyspaceId> done, bool is_internal = false);
   // Reads the current state of the keyspace from the catalogue.
   void find(const std::string& name, Done<Keyspace> done);
   // Lists the keyspaces in the order of their names. The list includes the default keyspace, but
@@ -115,7 +116,7 @@ class Keyspaces {
   using Shared = std::shared_ptr<Done<Keyspace>>;
 
   [[nodiscard]] std::optional<Keyspace> find_here(const std::string& name) const;
-  void find_catalogued(const std::string& name, Done<Keyspace> done);
+  void find_catalogued(const std::string& name, Done<Keyspace> done, bool is_internal = false);
   void enter(const Keyspace& found, const Shared& done);
   void apply_settings(const Keyspace& keyspace, const Shared& done);
   void finish_settling(const Keyspace& keyspace, const Shared& done);

@@ -26,14 +26,14 @@ void Api::apply(const Command& command, Done done, Duration timeout, CommandKey 
   proposer_.propose(proposed, decoding(std::move(done)));
 }
 
-void Api::query(const Query& query, ReadMode mode, Done done, Duration timeout) {
+void Api::query(const Query& query, ReadMode mode, Done done, bool is_internal) {
   const std::string body = encode_query(query);
   state::Query asked;
   asked.group = kMetaGroup;
   asked.service = ServiceId::kMeta;
   asked.mode = mode;
   asked.body = body;
-  asked.timeout = timeout;
+  asked.is_internal = is_internal;
   proposer_.query(asked, decoding(std::move(done)));
 }
 

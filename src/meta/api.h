@@ -24,8 +24,8 @@ class Api {
   // key for the others; for example, a repeated CreateObject fails with already_exists.
   void apply(const Command& command, Done done, Duration timeout = Duration::seconds(10),
              CommandKey key = {});
-  void query(const Query& query, ReadMode mode, Done done,
-             Duration timeout = Duration::seconds(10));
+  // For `is_internal`, see state::Command::is_internal.
+  void query(const Query& query, ReadMode mode, Done done, bool is_internal = false);
 
  private:
   Proposer& proposer_;

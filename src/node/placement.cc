@@ -464,10 +464,13 @@ void Placement::send_reports() {
     return;
   }
   reporting_ = true;
-  propose(meta::ReportGroups{std::exchange(reports_, {})}, [this](const meta::Answer& answer) {
-    reporting_ = false;
-    note(answer);
-  });
+  propose(
+      meta::ReportGroups{std::exchange(reports_, {})},
+      [this](const meta::Answer& answer) {
+        reporting_ = false;
+        note(answer);
+      },
+      /*is_internal=*/true);
 }
 
 // ---- as the leader of group 0 ------------------------------------------------------------------
@@ -548,10 +551,13 @@ void Placement::evict(const meta::Map& map) {
 void Placement::say(const meta::Command& command) {
   if (!saying_) {
     saying_ = true;
-    propose(command, [this](const meta::Answer& answer) {
-      saying_ = false;
-      note(answer);
-    });
+    propose(
+        command,
+        [this](const meta::Answer& answer) {
+          saying_ = false;
+          note(answer);
+        },
+        /*is_internal=*/true);
   }
 }
 
@@ -603,7 +609,8 @@ void Placement::finalize_upgrade(Done done) {
 
 // Sends a command to the meta group, marked with the format level `level`. It bypasses
 // Node::propose(), which would refuse a level that the cluster has not enabled yet.
-void Placement::propose_at_level(const meta::Command& command, uint8_t level, Done done) {
+void Placement::propose_at_level(const meta::Command& command, uint8_t level, Done done,
+                                 bool is_internal) {
   const std::string body = meta::encode_command(command);
   node_.requests().propose(
       {.group = meta::kMetaGroup,
@@ -611,7 +618,8 @@ void Placement::propose_at_level(const meta::Command& command, uint8_t level, Do
        .session = {},
        .body = body,
        .timeout = kSayTimeout,
-       .level = level},
+       .level = level,
+       .is_internal = is_internal},
       [alive = alive_, done = std::move(done)](const Status& status, std::string_view answer,
                                                const state::Origin&) mutable {
         if (*alive) {
@@ -620,8 +628,8 @@ void Placement::propose_at_level(const meta::Command& command, uint8_t level, Do
       });
 }
 
-void Placement::propose(const meta::Command& command, Done done) {
-  propose_at_level(command, 0, std::move(done));
+void Placement::propose(const meta::Command& command, Done done, bool is_internal) {
+  propose_at_level(command, 0, std::move(done), is_internal);
 }
 
 }  // namespace quorate::node

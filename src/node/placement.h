@@ -87,8 +87,9 @@ class Placement {
   [[nodiscard]] const meta::Map* map() const;
   // Like map(), but returns the whole state of the meta group, including users and the catalogue.
   [[nodiscard]] const meta::State* state() const;
-  // Sends a command to the meta group, wherever its leader is.
-  void propose(const meta::Command& command, Done done);
+  // Sends a command to the meta group, wherever its leader is. For `is_internal`, see
+  // state::Command::is_internal.
+  void propose(const meta::Command& command, Done done, bool is_internal = false);
   // Completes a rolling upgrade: enables the newest data format (format level) that any node
   // supports. Fails unless every node is alive and supports that level.
   void finalize_upgrade(Done done);
@@ -145,7 +146,8 @@ class Placement {
   void watch_nodes(const meta::Map& map);
   void evict(const meta::Map& map);
   void say(const meta::Command& command);
-  void propose_at_level(const meta::Command& command, uint8_t level, Done done);
+  void propose_at_level(const meta::Command& command, uint8_t level, Done done,
+                        bool is_internal = false);
   void note(const meta::Answer& answer);
   [[nodiscard]] std::vector<NodeId> routes(GroupId group) const;
   [[nodiscard]] bool leads(GroupId group) const;

@@ -51,15 +51,18 @@ void Requests::query(const state::Query& query, state::Done done) {
   if (query.mode.wants_notification) {
     notifications_.expect(query.group);
   }
+  recheck_on_completion(query, done);
   if (query.is_internal || refuses_clients() || !pacer_.try_defer(query, done)) {
-    read(ForwardKind::kQuery, query, std::move(done));
+    forwarder_.start(
+        to_forward(ForwardKind::kQuery, query, now() + query.timeout, std::move(done)));
   }
 }
 
-// A stale read is harmless only if the replica has received nothing since the refusal began. The
-// meta group holds only settings, which the node needs for its own work.
+// An eventual read is harmless if the replica has received nothing since the refusal began. It is
+// also harmless in the meta group: a replica that has missed a revocation has no later entry
+// either.
 bool Requests::refuses_read(GroupId id, state::ReadMode mode) const {
-  if (!refuses_clients() || id == meta::kMetaGroup) {
+  if (!refuses_clients()) {
     return false;
   }
   const Group* const here = replicas_.find(id);
@@ -70,12 +73,11 @@ bool Requests::refuses_read(GroupId id, state::ReadMode mode) const {
   const auto since = replicas_.leaderless().find(id);
   const bool is_cut_off = here->raft().leader().none() && since != replicas_.leaderless().end() &&
                           since->second <= serves_clients_until_;
-  return !is_cut_off;
+  return !is_cut_off && id != meta::kMetaGroup;
 }
 
-// Heartbeats always pass, because otherwise the leases of live clients would expire.
 Status Requests::check_attempt(const Forwarded& request) const {
-  if (!refuses_clients() || request.is_internal || request.kind == ForwardKind::kHeartbeat ||
+  if (!refuses_clients() || request.is_internal ||
       (request.kind == ForwardKind::kQuery &&
        !refuses_read(request.group, mode_of(request.group, request.service, request.mode)))) {
     return Status::success();
@@ -169,19 +171,25 @@ Term Requests::term_led(GroupId id) const { return replicas_.term_led(id); }
 bool Requests::leads(GroupId id) const { return !term_led(id).none(); }
 
 void Requests::read(ForwardKind kind, const state::Query& query, state::Done done) {
-  // A read can wait in the local replica until the node has reconnected, so check again at the end.
-  if (kind == ForwardKind::kQuery && !query.is_internal &&
-      serves_clients_until_ != Instant::never()) {
-    done = [this, id = query.group, service = query.service, mode = query.mode,
-            done = std::move(done)](const Status& status, std::string_view answer,
-                                    const state::Origin& origin) mutable {
-      if (status.ok() && refuses_read(id, mode_of(id, service, mode))) {
-        return refuse_client(id, done);
-      }
-      done(status, answer, origin);
-    };
+  if (kind != ForwardKind::kChange) {
+    recheck_on_completion(query, done);
   }
   forwarder_.start(to_forward(kind, query, now() + query.timeout, std::move(done)));
+}
+
+// A read can wait in the local replica until the node has reconnected, and then return new data.
+void Requests::recheck_on_completion(const state::Query& query, state::Done& done) const {
+  if (query.is_internal || serves_clients_until_ == Instant::never()) {
+    return;
+  }
+  done = [this, id = query.group, service = query.service, mode = query.mode,
+          done = std::move(done)](const Status& status, std::string_view answer,
+                                  const state::Origin& origin) mutable {
+    if (status.ok() && refuses_read(id, mode_of(id, service, mode))) {
+      return refuse_client(id, done);
+    }
+    done(status, answer, origin);
+  };
 }
 
 void Requests::take_back(GroupId id, const state::BatchCommand& command, state::Done done,
@@ -212,18 +220,28 @@ void Requests::take_back(GroupId id, const state::BatchCommand& command, state::
   }
 }
 
+// The read counts as internal, because the callback of a client's read already includes
+// recheck_on_completion().
 void Requests::hand_on(GroupId id, WaitingRead waiting) {
   const Duration left = waiting.deadline - context_.clock.now();
-  read(ForwardKind::kQuery, {id, waiting.service, {}, waiting.body, left, waiting.user},
+  read(ForwardKind::kQuery,
+       {id, waiting.service, {}, waiting.body, left, waiting.user, /*is_internal=*/true},
        std::move(waiting.done));
 }
 
 state::LocalRead Requests::read_here(GroupId id, state::ServiceId service, state::ReadMode mode) {
   Group* const here = replicas_.find(id);
+  if (here == nullptr) {
+    return {};
+  }
   mode = mode_of(id, service, mode);
-  return here == nullptr || !failure_.ok() || refuses_read(id, mode)
-             ? state::LocalRead{}
-             : here->queries().read_here(service, mode);
+  state::LocalRead read = !failure_.ok() || refuses_read(id, mode)
+                              ? state::LocalRead{}
+                              : here->queries().read_here(service, mode);
+  if (read.machine == nullptr) {
+    read.now = here->state().time_at(context_.now);
+  }
+  return read;
 }
 
 state::LocalRead Requests::peek(GroupId id, state::ServiceId service, bool must_rest) {

@@ -118,12 +118,11 @@ class Requests final : private ForwardRoutes, private Pacer::Host {
   void read(ForwardKind kind, const state::Query& query, state::Done done);
   [[nodiscard]] state::LocalRead read_here(GroupId id, state::ServiceId service,
                                            state::ReadMode mode);
-  // With access control, a node that has not heard from the meta group for a while may have
-  // admitted clients whose rights were revoked. After this time, it therefore refuses its clients'
-  // requests, except heartbeats and eventual reads of a group that it is cut off from. The default
-  // is never.
   static constexpr char kRightsUnconfirmed[] =
       "this node cannot confirm that its list of users and tokens is current; try another node";
+  // With access control, a node that has not heard from the meta group for a while may have
+  // admitted clients whose rights were revoked. After `until`, it therefore refuses its clients'
+  // requests, except eventual reads of data that it had before. By default, it never refuses.
   void serve_clients_until(Instant until) { serves_clients_until_ = until; }
   [[nodiscard]] bool refuses_clients() const {
     return serves_clients_until_ != Instant::never() &&
@@ -215,6 +214,7 @@ class Requests final : private ForwardRoutes, private Pacer::Host {
   // node had when it last heard of the users' rights.
   [[nodiscard]] bool refuses_read(GroupId id, state::ReadMode mode) const;
   [[nodiscard]] Status check_attempt(const Forwarded& request) const override;
+  void recheck_on_completion(const state::Query& query, state::Done& done) const;
   void refuse_client(GroupId id, state::Done& done) const;
   void watch_for_timeout(Forwarded& command);
   void send_notification(NodeId peer, GroupId id);

@@ -154,24 +154,25 @@ void MemoryWatch::update_limit() {
 bool MemoryWatch::confirm_limit() {
   if (now_ + kConfirmationLifetime / 2 >= confirmed_until_ &&
       !std::exchange(is_confirming_, true)) {
-    meta_.query(meta::GetObject{state::ServiceId::kNode, kLimitObject}, {},
-                [this, alive = std::weak_ptr(shrinking_), asked_at = now_](
-                    const meta::Answer& found, const state::Origin& origin) {
-                  if (alive.expired()) {
-                    return;
-                  }
-                  is_confirming_ = false;
-                  const auto* const stored =
-                      found.ok() ? std::get_if<meta::ObjectFound>(&*found) : nullptr;
-                  cannot_confirm_ = stored == nullptr && found.status().code() != Code::kNotFound;
-                  if (stored != nullptr && origin.index >= cluster_limit_index_ &&
-                      read_whole(stored->object.options, cluster_limit_)) {
-                    cluster_limit_index_ = origin.index;
-                  }
-                  if (!cannot_confirm_) {
-                    confirmed_until_ = asked_at + kConfirmationLifetime;
-                  }
-                });
+    meta_.query(
+        meta::GetObject{state::ServiceId::kNode, kLimitObject}, {},
+        [this, alive = std::weak_ptr(shrinking_), asked_at = now_](const meta::Answer& found,
+                                                                   const state::Origin& origin) {
+          if (alive.expired()) {
+            return;
+          }
+          is_confirming_ = false;
+          const auto* const stored = found.ok() ? std::get_if<meta::ObjectFound>(&*found) : nullptr;
+          cannot_confirm_ = stored == nullptr && found.status().code() != Code::kNotFound;
+          if (stored != nullptr && origin.index >= cluster_limit_index_ &&
+              read_whole(stored->object.options, cluster_limit_)) {
+            cluster_limit_index_ = origin.index;
+          }
+          if (!cannot_confirm_) {
+            confirmed_until_ = asked_at + kConfirmationLifetime;
+          }
+        },
+        /*is_internal=*/true);
     update_limit();  // the read may have completed synchronously with a new limit
   }
   return now_ < confirmed_until_;

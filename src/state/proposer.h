@@ -84,7 +84,7 @@ struct Query {
 // current iteration of the event loop ends.
 struct LocalRead {
   const Hosted* machine = nullptr;  // null: not possible here and now; use query()
-  Stamp now;
+  Stamp now;  // read_here() sets it even without `machine`, provided that the node has a replica
   Origin origin;
 };
 

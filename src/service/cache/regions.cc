@@ -124,19 +124,22 @@ Region Regions::here(const std::string& name, kv::KeyspaceId keyspace) const {
   return region_of(name, keyspace, object.value_or(meta::Object()));
 }
 
-void Regions::fetch(const std::string& name, kv::KeyspaceId keyspace, Found found) {
-  meta_.query(meta::GetObject{ServiceId::kCache, name}, {},
-              [name, keyspace, alive = alive_, found = std::move(found)](const meta::Answer& answer,
-                                                                         const Origin&) mutable {
-                const meta::Object* const object = object_in(answer);
-                if (!*alive) {
-                  return;
-                }
-                if (object == nullptr && answer.status().code() != Code::kNotFound) {
-                  return found(answer.status(), {});
-                }
-                found({}, region_of(name, keyspace, object == nullptr ? meta::Object() : *object));
-              });
+void Regions::fetch(const std::string& name, kv::KeyspaceId keyspace, Found found,
+                    bool is_internal) {
+  meta_.query(
+      meta::GetObject{ServiceId::kCache, name}, {},
+      [name, keyspace, alive = alive_, found = std::move(found)](const meta::Answer& answer,
+                                                                 const Origin&) mutable {
+        const meta::Object* const object = object_in(answer);
+        if (!*alive) {
+          return;
+        }
+        if (object == nullptr && answer.status().code() != Code::kNotFound) {
+          return found(answer.status(), {});
+        }
+        found({}, region_of(name, keyspace, object == nullptr ? meta::Object() : *object));
+      },
+      is_internal);
 }
 
 void Regions::keep(const Region& region) {
@@ -213,14 +216,17 @@ void Regions::tell_found(const std::string& name, const Status& status, const Re
 }
 
 void Regions::find_since(const std::string& name, uint64_t epoch, Found found) {
-  keyspaces_.resolve(name, [this, name, epoch, found = std::move(found)](
-                               const Status& status, kv::KeyspaceId keyspace) mutable {
-    const Region region = status.ok() ? here(name, keyspace) : Region();
-    if (!status.ok() || region.object >= epoch) {
-      return found(status, region);
-    }
-    fetch(name, keyspace, std::move(found));
-  });
+  keyspaces_.resolve(
+      name,
+      [this, name, epoch, found = std::move(found)](const Status& status,
+                                                    kv::KeyspaceId keyspace) mutable {
+        const Region region = status.ok() ? here(name, keyspace) : Region();
+        if (!status.ok() || region.object >= epoch) {
+          return found(status, region);
+        }
+        fetch(name, keyspace, std::move(found), /*is_internal=*/true);
+      },
+      /*is_internal=*/true);
 }
 
 // ---- settings -----------------------------------------------------------------------------------

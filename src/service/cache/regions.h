@@ -131,7 +131,8 @@ class Regions {
   [[nodiscard]] LocalRead catalogue() const;
   [[nodiscard]] Region here(const std::string& name, kv::KeyspaceId keyspace) const;
   // Reads the settings from the meta group.
-  void fetch(const std::string& name, kv::KeyspaceId keyspace, Found found);
+  void fetch(const std::string& name, kv::KeyspaceId keyspace, Found found,
+             bool is_internal = false);
   void refresh(const std::string& name, kv::KeyspaceId keyspace);
   void tell_found(const std::string& name, const Status& status, const Region& region);
   void keep(const Region& region);

@@ -117,6 +117,9 @@ void Savings::save_orphan(const Unsaved& write, int tries_left) {
         if (!*alive) {
           return;
         }
+        if (!status.ok() && row_of(status.code()).retry != Retry::kNo && tries_left > 1) {
+          return save_orphan(write, tries_left - 1);
+        }
         if (!status.ok() || homes_.backing_of(region) == nullptr) {
           return front_->store().lost();
         }
