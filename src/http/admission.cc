@@ -63,10 +63,12 @@ bool changes_cluster(const LiveExchange& exchange) {
          !route->text.reads && !route->text.is_routine && exchange.request().method != Method::kGet;
 }
 
-// Returns an error if the node's present state does not allow an administrative request.
+// Returns an error if the node's present state does not allow an administrative request, or one
+// that bypasses the checks of node::Requests.
 Status check_administration(const listener::Gate& gate, const LiveExchange& exchange) {
   const bool changes = changes_cluster(exchange);
-  if (changes || exchange.route()->text.exports) {
+  const RouteText& route = exchange.route()->text;
+  if (changes || route.access == Access::kAdmin || route.exports) {
     RETURN_IF_ERROR(gate.may_trust(*exchange.request().caller));
   }
   return changes ? gate.may_change() : Status::success();

@@ -79,7 +79,7 @@ struct RouteText {
   // True for a route that a running backup or restore calls constantly. The audit log omits these
   // calls.
   bool is_routine = false;
-  // True for the routes of backups, which return stored data without a request to its group.
+  // True for a route that returns stored data without a request to its group.
   bool exports = false;
 };
 [[nodiscard]] constexpr RouteText waiting(RouteText text) {

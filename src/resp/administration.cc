@@ -327,11 +327,6 @@ std::string_view value_error(Client& client, const Setting& setting, std::string
   if ((is_memory || setting.kind == SettingKind::kNode) && !client.scope().administers()) {
     return "only administrators of the cluster may change this setting";
   }
-  if (const listener::Gate* const gate = client.context().gate;
-      gate != nullptr && setting.kind == SettingKind::kNode &&
-      !gate->may_trust(*client.caller()).ok()) {
-    return "this node cannot confirm that its list of users and tokens is current";
-  }
   if (setting.kind == SettingKind::kNode && (number < setting.min || number > setting.max)) {
     return number < 0 ? "argument must not be negative" : "argument is too large";
   }
@@ -387,6 +382,9 @@ void start_config_set(Client& client, Arguments arguments, Ticket ticket) {
                                    : value_error(client, *setting, arguments[at + 1]));
     if (!why.empty()) {
       return place.fail(set_failure(name, why));
+    }
+    if (const std::string error = client.scope().trust_error(); !error.empty()) {
+      return place.fail(error);
     }
     all.push_back({setting, setting->name, std::string(arguments[at + 1])});
   }

@@ -248,14 +248,10 @@ std::string Client::rights_error(const Table::Entry& entry) const {
   if ((flags & kAdmin) != 0 && !caller()->administers()) {
     return "NOPERM only administrators of the cluster may use this command";
   }
-  if (const Status status = (flags & kAdmin) != 0 ? context_.gate->may_trust(*caller()) : Status();
-      !status.ok()) {
-    return "CLUSTERDOWN " + std::string(status.message());
-  }
   if ((flags & kDangerous) != 0 && !scope_.may(rights::kDangerous, "")) {
     return "NOPERM this user has no permissions to run the '" + entry.name + "' command";
   }
-  return {};
+  return (flags & kAdmin) != 0 ? scope_.trust_error() : std::string();
 }
 
 // Returns the error text if this client may not send the command, otherwise an empty string.
@@ -630,16 +626,24 @@ void Client::stop_scripts(Ticket ticket) {
   }
   const std::vector<GroupId> groups = context_.kv.groups_of(keyspace(), {});
   const auto groups_left = std::make_shared<size_t>(groups.size());
-  // Reply OK as soon as any group has stopped a script, and NOTBUSY if none has. The last response
-  // always calls finish() with NOTBUSY, but finish() does nothing if the reply is already OK.
-  const auto on_answer = [groups_left, ticket, connection = connection_.shared_from_this()](
+  // Reply OK as soon as any group has stopped a script, and NOTBUSY only if all groups have said
+  // that they run none. finish() does nothing if the reply is already OK.
+  const auto on_answer = [groups_left, failure = std::make_shared<Status>(), ticket,
+                          connection = connection_.shared_from_this()](
                              const Status& status, std::string_view answer, const state::Origin&) {
-    if (status.ok() && state::code_of(answer) == Code::kOk) {
+    if (!status.ok()) {
+      *failure = status;
+    } else if (state::code_of(answer) == Code::kOk) {
       connection->finish(ticket, [](Reply& reply) { reply.ok(); });
     }
     if (--*groups_left == 0) {
-      connection->finish(
-          ticket, [](Reply& reply) { reply.error("NOTBUSY No scripts in execution right now."); });
+      connection->finish(ticket, [&failure](Reply& reply) {
+        if (failure->ok()) {
+          reply.error("NOTBUSY No scripts in execution right now.");
+        } else {
+          write_failure(*failure, reply);
+        }
+      });
     }
   };
   for (const GroupId group : groups) {

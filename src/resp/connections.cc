@@ -611,6 +611,9 @@ void start_client_list(Client& client, Arguments arguments, Ticket ticket) {
   if (const std::string error = list->parse(arguments); !error.empty()) {
     return place_of(client, ticket).fail(error);
   }
+  if (const std::string error = client.scope().trust_error(); !error.empty()) {
+    return place_of(client, ticket).fail(error);
+  }
   // A user who is not an administrator only sees the lines that contain " user=NAME ". A client
   // cannot forge that text, because the fields that it sets cannot contain spaces.
   if (client.scope().administers()) {

@@ -154,7 +154,8 @@ void Monitors::feed(Client& sender, const Table::Entry& entry, Arguments argumen
     Scope& scope = monitor.scope();
     Connection& connection = monitor.connection();
     scope.recheck();
-    if (!may_inspect(scope) || connection.output_bytes() >= share_bytes) {
+    if (!may_inspect(scope) || !scope.trust_error().empty() ||
+        connection.output_bytes() >= share_bytes) {
       remove(monitor);
       // Close the connection later, because it may be the sender's.
       sender.context().timer.defer([owner = connection.shared_from_this()] { owner->close(); });
@@ -277,6 +278,9 @@ template <Run kRun>
 void inspecting(Client& client, Arguments arguments, Reply& reply) {
   if (!may_inspect(client.scope())) {
     return reply.error(kNotKeyspaceAdmin);
+  }
+  if (const std::string error = client.scope().trust_error(); !error.empty()) {
+    return reply.error(error);
   }
   client.audit(lower_case(arguments[0]) + " " + client.scope().keyspace_name(), "asked");
   kRun(client, arguments, reply);

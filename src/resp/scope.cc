@@ -154,6 +154,11 @@ bool Scope::has_grant() const {
               .empty();
 }
 
+std::string Scope::trust_error() const {
+  const Status status = caller_ == nullptr ? Status() : backend_.gate->may_trust(*caller_);
+  return status.ok() ? "" : "CLUSTERDOWN " + std::string(status.message());
+}
+
 void Scope::audit(std::string_view action, std::string_view outcome) const {
   if (backend_.gate != nullptr && !is_anonymous()) {
     backend_.gate->note(caller_->name(), connection_.peer(), "resp " + std::string(action),

@@ -60,6 +60,9 @@ class Scope {
   [[nodiscard]] bool has_grant() const;
   // True if the user administers the cluster, or access control is off.
   [[nodiscard]] bool administers() const { return caller_ == nullptr || caller_->administers(); }
+  // Returns the error reply if the node cannot confirm the user's rights (Gate::may_trust()), or
+  // "".
+  [[nodiscard]] std::string trust_error() const;
   // Adds a line to the audit log.
   void audit(std::string_view action, std::string_view outcome) const;
 

@@ -6,7 +6,6 @@ import re
 import resource
 import shutil
 import signal
-import struct
 import time
 
 import pytest
@@ -15,8 +14,8 @@ import redis
 from cluster import Cluster
 from test_archive import catch_up
 from test_backup import run
-from test_long_commands import (ONE_PARTITION, client_of, metrics_of, restart, sent, skip_file,
-                                wait_for_line)
+from test_long_commands import (ONE_PARTITION, client_of, metrics_of, record_crashes, restart,
+                                sent, skip_file, wait_for_line)
 
 # A start reads a whole log segment into memory, which must fit below the limit of limit_memory().
 SETTINGS = {**ONE_PARTITION, "storage.segment_bytes": "1MiB"}
@@ -55,14 +54,6 @@ def restart_with_skip_file(nodes, number):
     for node in nodes:
         skip_file(node, number).touch()
     restart(nodes)
-
-
-def record_crashes(node, number):
-    """Makes a stopped node believe that it has crashed three times in this command."""
-    group, index, position = map(int, number.split("-"))
-    with open(node.data / "crashes", "r+b") as file:  # see docs/formats/directory.md
-        file.seek(8 + 40 * group)
-        file.write(struct.pack("<QQII", 0, index, position, 3))
 
 
 def increment(node):

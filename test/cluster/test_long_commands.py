@@ -9,6 +9,7 @@ import select
 import shlex
 import shutil
 import socket
+import struct
 import subprocess
 import time
 
@@ -587,6 +588,14 @@ def crash_twice(cluster, nodes):
         wait_for_line(cluster, node, " halted group=1 ")
     return re.search(r"crashed 2 times while it applied command (\S+) \(zunionstore\)",
                      first.log_text())[1]
+
+
+def record_crashes(node, number):
+    """Makes a stopped node believe that it has crashed three times in this command."""
+    group, index, position = map(int, number.split("-"))
+    with open(node.data / "crashes", "r+b") as file:  # see docs/formats/directory.md
+        file.seek(8 + 40 * group)
+        file.write(struct.pack("<QQII", 0, index, position, 3))
 
 
 def skip_file(node, number, kind="skip"):

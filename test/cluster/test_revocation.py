@@ -5,6 +5,7 @@ import concurrent.futures
 import contextlib
 import json
 import os
+import re
 import socket
 import subprocess
 import time
@@ -13,10 +14,12 @@ import httpx
 import pytest
 import redis
 
-from cluster import BINARY, Cluster
+from cluster import BINARY, STEADY, Cluster
 from network import Network, open_socket_in
-from redis_random import encoded
+from redis_random import Connection, encoded
 from test_dangerous import ROOT, secured
+from test_long_commands import record_crashes
+from test_redis_attacks import examples_of_all_commands, expand
 
 PASSWORD = "a long password"
 BASIC = httpx.BasicAuth("ann", PASSWORD)._auth_header
@@ -212,6 +215,99 @@ def test_a_node_that_was_cut_off_does_nothing_for_a_user_who_was_deleted_meanwhi
     keep(cluster)
 
 
+# An operator needs these routes during an outage. They return no stored data.
+DIAGNOSTICS = {"/", "/access/self", "/cluster/events", "/cluster/live", "/cluster/metrics",
+               "/cluster/status", "/docs", "/healthz", "/metrics", "/openapi.json",
+               "/ui/assets/{name}", "/ui/{view}"}
+# These commands are diagnostics too, or only affect their own connection.
+LOCAL_COMMANDS = set("""
+    acl|genpass acl|whoami client|getname client|getredir client|id client|info client|no-touch
+    client|reply client|setname client|trackinginfo command|count command|docs command|getkeys
+    command|getkeysandflags command|info command|list echo hello info kv.slots kv.unwatch lastsave
+    memory|stats module|list multi ping punsubscribe quit reset role select sunsubscribe time
+    unsubscribe unwatch wait waitaof
+""".split())
+
+
+def commands_that_succeed(stack, node):
+    """Sends an example of each Redis command. A refused command may be retried for a long time, so
+    this does not wait for all replies."""
+    probe = Connection(node.resp)
+    with probe.socket:
+        assert probe.ask(f"AUTH {ROOT}") == "+OK"
+        links = {}
+        for name, _, example in examples_of_all_commands(probe):
+            link = send_resp(stack, node)
+            link.sendall(encoded([expand(example, 1)]))
+            links[link] = b"|".join(name).decode()
+    time.sleep(1)
+    succeeded = set()
+    for link, name in links.items():
+        link.setblocking(False)
+        with contextlib.suppress(OSError):
+            if link.recv(1) not in (b"", b"-") and not name.endswith("|help"):
+                succeeded.add(name)
+    return succeeded
+
+
+def statuses_of_all_routes(client):
+    """Sends the example of each route of the API description."""
+    def status_of(method, path, route):
+        body = route.get("requestBody", {}).get("content", {}).get("application/json", {})
+        example = body.get("example")
+        if isinstance(example, dict) and "wait" in example:
+            example["wait"] = "300ms"
+        with client.stream(method, re.sub(r"{\w+}", "1", path), json=example) as reply:
+            return reply.status_code
+
+    with concurrent.futures.ThreadPoolExecutor(32) as pool:
+        calls = {(method, path): pool.submit(status_of, method, path, route)
+                 for path, routes in client.get("/openapi.json").json()["paths"].items()
+                 for method, route in routes.items() if path not in DIAGNOSTICS}
+    return {name: call.result() for name, call in calls.items()}
+
+
+def test_a_node_with_a_halted_meta_group_does_nothing_for_a_deleted_user(directory, tmp_path, keep,
+                                                                         stack):
+    """Unlike a node that is cut off, this one can reach the leaders of all groups."""
+    def client_of(node, secret):
+        return stack.enter_context(httpx.Client(base_url=f"http://127.0.0.1:{node.http}",
+                                                headers={"Authorization": secret}, timeout=60))
+
+    cluster = stack.enter_context(Cluster(directory, settings={**STEADY, **secured(tmp_path)}))
+    first, _, stale = nodes = list(cluster.nodes.values())
+    root, ann = client_of(first, f"Bearer {ROOT}"), client_of(stale, BASIC)
+    for node in nodes:
+        node.start()
+    cluster.wait(lambda: "" if all(node.ready() for node in nodes) else "a node is not ready")
+    set_grants(stale, ADMIN)
+    cluster.wait(lambda: ann.put("/v1/lock-owners/1", json={"lease": "1h"}).is_error)
+    assert stale.stop() == 0
+    # The replica must halt at a command that it has not applied yet.
+    cluster.wait(lambda: root.put("/v1/keyspaces/default", json={"keys_max": 9}).is_error)
+    token = root.post("/access/tokens", json={"name": "mark", "grants": WRITER}).json()["token"]
+    cluster.wait(lambda: client_of(first, f"Bearer {token}").get("/access/self").is_error)
+    record_crashes(stale, f"0-{root.get('/cluster/status').json()['groups'][0]['applied']}-0")
+    cluster.wait(lambda: root.delete("/access/users/ann").status_code not in (200, 404))
+    stale.start()
+    cluster.wait(lambda: "" if " halted " in stale.log_text() else "the replica runs")
+    assert ann.get("/access/self").status_code == 200
+    new = root.post("/access/tokens", json={"name": "new", "grants": WRITER}).json()["token"]
+    assert client_of(stale, f"Bearer {new}").get("/v1/kv/key").status_code == 503
+    statuses = statuses_of_all_routes(ann)
+    del statuses["get", "/v1/locks:watch"], statuses["post", "/v1/kv:commands"]
+    with pytest.raises(httpx.ReadTimeout), ann.stream("GET", "/v1/locks:watch", timeout=1) as watch:
+        assert not any("ready" in line for line in watch.iter_lines())
+    assert "cannot confirm" in ann.post("/v1/kv:commands", content=encoded([[b"TYPE", b"k"]])).text
+    assert not {name: status for name, status in statuses.items() if status not in (400, 503)}
+    assert statuses["post", "/v1/lock-owners/{owner}/renew"] == 503
+    assert list(statuses.values()).count(400) < 20, "too many examples are invalid"
+    assert "cannot confirm" in ann.get("/v1/locks:busy").text
+    assert b"cannot confirm" in rest_of(send_resp(stack, stale, "script kill"), b"\n")
+    assert {"ping"} <= commands_that_succeed(stack, stale) <= LOCAL_COMMANDS
+    keep(cluster)
+
+
 def test_the_root_token_saves_the_data_of_a_node_that_cannot_confirm_its_users(directory, tmp_path):
     with Cluster(directory, settings=secured(tmp_path)) as cluster:
         left, *_ = nodes = list(cluster.nodes.values())
@@ -226,3 +322,20 @@ def test_the_root_token_saves_the_data_of_a_node_that_cannot_confirm_its_users(d
                   f"127.0.0.1:{left.http}"]
         cluster.wait(lambda: subprocess.run(backup, env={**os.environ, "QUORATE_TOKEN": ROOT},
                                             capture_output=True, check=False).returncode or "")
+
+
+def test_a_slow_blocking_read_waits_even_if_its_user_may_not_write(node):
+    """Such a command is too long for a query, so the leader executes it speculatively."""
+    set_grants(node, [{"rights": ["read"]}])
+    reader = redis.Redis(port=node.resp, username="ann", password=PASSWORD, socket_timeout=60)
+    root = redis.Redis(port=node.resp, password=ROOT)
+    streams = {f"s{number}": "$" for number in range(16_000)}
+    begun = time.monotonic()
+    assert not reader.xread(streams, block=500)
+    assert time.monotonic() - begun >= 0.5
+    with concurrent.futures.ThreadPoolExecutor() as pool:
+        reading = pool.submit(reader.xread, streams, block=50_000)
+        while not reading.done() and not root.info("clients")["blocked_clients"]:
+            time.sleep(0.01)
+        root.xadd("s7", {"field": "value"}, "1-1")
+        assert reading.result() == [[b"s7", [(b"1-1", {b"field": b"value"})]]]

@@ -116,7 +116,7 @@ void NodeGate::note(std::string_view caller, std::string_view peer, std::string_
 Status NodeGate::may_trust(const Caller& caller) const {
   return &caller != root_.get() && parts_.node.requests().refuses_clients()
              ? Status(Code::kUnavailable,
-                      node::Requests::kRightsUnconfirmed + std::string(", or the root token"))
+                      node::Requests::kRightsUnconfirmed + std::string(", or use the root token"))
              : Status::success();
 }
 
@@ -231,6 +231,20 @@ std::string NodeGate::home_of(const listener::Credentials& credentials, const Ca
 
 void NodeGate::admit(const listener::Credentials& credentials, std::string_view peer,
                      Admitted done) {
+  // A stale replica may lack a new user or token, so the client must try another node. A recheck,
+  // which has no peer, still fails for good: this replica has known the user before.
+  if (!peer.empty() && parts_.placement.state() != nullptr &&
+      (confirmed_at_ == Instant() || parts_.clock.now() >= confirmed_at_ + kConfirmationLasts)) {
+    done = [this, peer = std::string(peer),
+            done = std::move(done)](Result<CallerRef> caller) mutable {
+      if (caller.status().code() == Code::kUnauthenticated) {
+        note("", peer, "login", "refused");
+        caller = Status(Code::kUnavailable, "the credentials may be wrong, but " +
+                                                std::string(node::Requests::kRightsUnconfirmed));
+      }
+      done(std::move(caller));
+    };
+  }
   if (is_token(credentials)) {
     done(admit_token(credentials.secret));
   } else if (parts_.placement.state() == nullptr) {

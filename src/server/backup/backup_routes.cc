@@ -255,8 +255,7 @@ constexpr http::RouteText backup_route(http::Method method, std::string_view pat
           .parameters = parameters,
           .answer_example = answer,
           .access = http::Access::kAdmin,
-          .answers_raw = answer.empty(),
-          .exports = true};
+          .answers_raw = answer.empty()};
 }
 constexpr http::RouteText routine(http::RouteText text, http::Body body = http::Body::kNone,
                                   std::string_view body_example = {}) {

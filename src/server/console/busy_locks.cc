@@ -52,7 +52,8 @@ constexpr http::RouteText kText = {
         R"("holder_count":1,"waiter_count":1,"held_p50_ms":120,"held_p99_ms":900,)"
         R"("holders":[{"owner":"worker-7","mode":"exclusive",)"
         R"("count":1,"token":17,"since_ms":1700000000000,"lease_ms":20000}],)"
-        R"("waiters":[{"owner":"worker-8","mode":"exclusive","since_ms":1700000000500}]}]})"};
+        R"("waiters":[{"owner":"worker-8","mode":"exclusive","since_ms":1700000000500}]}]})",
+    .exports = true};
 
 // Reads the locks of one domain directly from the local state machine.
 class LockReader {
