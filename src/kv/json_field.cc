@@ -72,7 +72,7 @@ class Walk {
     size_t bytes = 0;     // the length of those names, with a dot after each
   };
 
-  [[gnu::always_inline]] bool value(Match match, size_t depth) {
+  bool value(Match match, size_t depth) {
     if (left_.empty() || depth > limits::kJsonDepthMax) {
       return false;
     }
@@ -95,7 +95,7 @@ class Walk {
     return true;
   }
 
-  bool object(Match match, size_t depth) {
+  [[gnu::flatten, gnu::noinline]] bool object(Match match, size_t depth) {
     (void)consume('{');
     skip_blanks();
     if (consume('}')) {
@@ -145,7 +145,7 @@ class Walk {
     return inner;
   }
 
-  bool array(size_t depth) {
+  [[gnu::flatten, gnu::noinline]] bool array(size_t depth) {
     (void)consume('[');
     skip_blanks();
     if (consume(']')) {
@@ -161,7 +161,7 @@ class Walk {
     return consume(']');
   }
 
-  [[gnu::always_inline]] bool scalar(JsonScalar& it) {
+  bool scalar(JsonScalar& it) {
     switch (left_.front()) {
       case '"': it.kind = JsonScalar::Kind::kString; break;
       case 't': it.kind = JsonScalar::Kind::kTrue; break;
@@ -178,7 +178,7 @@ class Walk {
     }
   }
 
-  [[gnu::always_inline]] bool string(std::string_view& text) {
+  bool string(std::string_view& text) {
     if (!consume('"')) {
       return false;
     }
@@ -218,7 +218,7 @@ class Walk {
     return 6;
   }
 
-  [[gnu::always_inline]] bool number(std::string_view& text) {
+  bool number(std::string_view& text) {
     const char* const begin = left_.data();
     (void)consume('-');
     if (!consume('0') && !digits()) {
@@ -237,7 +237,7 @@ class Walk {
     return true;
   }
 
-  [[gnu::always_inline]] bool digits() {
+  bool digits() {
     size_t count = 0;
     while (count < left_.size() && is_digit(left_[count])) {
       ++count;
@@ -252,7 +252,7 @@ class Walk {
     return is_it;
   }
 
-  [[gnu::always_inline]] bool consume(char c) {
+  bool consume(char c) {
     if (left_.empty() || left_.front() != c) {
       return false;
     }
@@ -260,7 +260,7 @@ class Walk {
     return true;
   }
 
-  [[gnu::always_inline]] void skip_blanks() {
+  void skip_blanks() {
     while (!left_.empty() && (left_.front() == ' ' || left_.front() == '\t' ||
                               left_.front() == '\n' || left_.front() == '\r')) {
       left_.remove_prefix(1);
