@@ -360,6 +360,7 @@ def test_a_worker_that_slept_does_not_count_twice(cluster, directory):
         run.submit(double_after.of(7, str(ends)), last=True)
         cluster.wait(lambda: "" if workers.calls.read_text() else "nobody has begun")
         os.kill(workers.processes[0].pid, signal.SIGSTOP)
+        os.waitpid(workers.processes[0].pid, os.WUNTRACED)  # its threads do not stop at once
         ends.touch()
         workers.processes.append(workers.start())
         assert run.wait(timeout=60).outcome == "passed"
