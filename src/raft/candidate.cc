@@ -146,11 +146,15 @@ void Node::Core::ask_for_votes(bool real, bool forced) {
     if (real) {
       send(make(node, VoteRequest{log.last(), log.last_term(), forced}));
     } else {
-      Message question = make(node, PreVoteRequest{log.last(), log.last_term()});
-      question.term = term.next();
-      send(std::move(question));
+      ask_for_pre_vote(node);
     }
   }
+}
+
+void Node::Core::ask_for_pre_vote(NodeId node) {
+  Message question = make(node, PreVoteRequest{log.last(), log.last_term()});
+  question.term = term.next();
+  send(std::move(question));
 }
 
 void Node::Core::record_vote(NodeId from, bool granted) {
@@ -196,10 +200,17 @@ void Node::Core::on_pre_vote(const Message& message, const PreVoteRequest& quest
 // again, and a follower restarts its election timer. The follower also acts as if it had just heard
 // from the leader. It thus rejects vote requests until a live leader has had time to send a
 // heartbeat.
+//
+// The request may not have reached the leader, if only the link between `from` and the leader is
+// broken. So a follower sends its own pre-vote request, which wakes the leader and is rejected.
 void Node::Core::note_doubt(NodeId from) {
-  if (is_quiet() && is_member(configs.newest(), from)) {
-    contact = now;
-    wake();
+  if (!is_quiet() || !is_member(configs.newest(), from)) {
+    return;
+  }
+  contact = now;
+  wake();
+  if (const NodeId leader = known_leader(); leader != options.id && leader != from) {
+    ask_for_pre_vote(leader);
   }
 }
 

@@ -178,6 +178,7 @@ struct Node::Core {
   void start_pre_vote();
   void start_election(bool forced);
   void ask_for_votes(bool real, bool forced);
+  void ask_for_pre_vote(NodeId node);
   void record_vote(NodeId from, bool granted);
   void on_pre_vote(const Message& message, const PreVoteRequest& question);
   void on_pre_vote_answer(const Message& message, const PreVoteAnswer& answer);
