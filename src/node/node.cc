@@ -332,7 +332,7 @@ void Node::beat() {
   if (flushes_.hangs(context_.now, is_behind)) {
     replicas_.give_up_leadership();
   }
-  replicas_.leave_slow_disk();
+  replicas_.yield_to_better_leaders();
   founding_.tick(context_.now);
   replicas_.retry_halted();
   replicas_.send_state_marks();

@@ -48,6 +48,8 @@ void Peers::send_heartbeats(std::string_view stage, bool has_lived) {
       own_report_.write_rate_max != 0 || std::ranges::any_of(reports_, [](const auto& each) {
         return each.second.write_rate_max != 0;
       });
+  own_report_.live_peers = static_cast<uint64_t>(
+      std::ranges::count_if(peers_, [this](NodeId peer) { return is_alive(peer); }));
   const bool greets_all = context_.now >= greet_all_at_;
   if (greets_all) {
     greet_all_at_ = context_.now + kStrangersPause;
@@ -73,16 +75,11 @@ void Peers::add_heartbeat(rpc::Outbox& outbox, NodeId peer, bool has_lived) {
         static_cast<uint32_t>(std::min<int64_t>(own_report_.flush_time.micros(), INT32_MAX)));
     writer.boolean(own_report_.is_behind);
     writer.boolean(own_report_.is_short_of_disk);
-    const bool has_timestamps = own_report_.timestamps != NodeReport::Timestamps::kCurrent;
-    if (own_report_.write_rate_max != 0 || own_report_.memory.short_services != 0 ||
-        has_timestamps) {
-      writer.varint(own_report_.write_rate_max);
-      writer.varint(own_report_.memory.short_services);
-      writer.boolean(own_report_.memory.has_reserve);
-    }
-    if (has_timestamps) {
-      writer.u8(static_cast<uint8_t>(own_report_.timestamps));
-    }
+    writer.varint(own_report_.write_rate_max);
+    writer.varint(own_report_.memory.short_services);
+    writer.boolean(own_report_.memory.has_reserve);
+    writer.u8(static_cast<uint8_t>(own_report_.timestamps));
+    writer.varint(own_report_.live_peers);
   });
   const bool is_frequent = is_partner(peer, has_lived);
   if (is_frequent) {
@@ -126,6 +123,9 @@ void Peers::on_report(NodeId from, std::string_view heartbeat) {
   }
   if (reader.left() > 0) {
     report.timestamps = static_cast<NodeReport::Timestamps>(reader.u8());
+  }
+  if (reader.left() > 0) {
+    report.live_peers = reader.varint();
   }
   if (reader.ok()) {
     reports_[from] = report;

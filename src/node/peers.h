@@ -103,7 +103,16 @@ struct NodeReport {
   uint64_t write_rate_max = 0;
   Memory memory = {};
   Timestamps timestamps = Timestamps::kCurrent;
+  uint64_t live_peers = 0;  // how many other nodes this node hears from; zero if unknown
 
+  [[nodiscard]] bool reaches_fewer_than(const NodeReport& other) const {
+    return live_peers != 0 && live_peers < other.live_peers;
+  }
+  // True if this node can take a leadership from `leader` without handing it straight back. The
+  // limit on the disk is stricter than the one at which a node gives its leaderships away.
+  [[nodiscard]] bool can_succeed(const NodeReport& leader) const {
+    return !is_behind && !is_slower_than(leader, 2) && !reaches_fewer_than(leader);
+  }
   // True if this node's disk delays writes noticeably, and the other's is `factor` times faster.
   [[nodiscard]] bool is_slower_than(const NodeReport& other, int64_t factor) const {
     constexpr Duration kNoticeable = Duration::millis(10);

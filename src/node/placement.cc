@@ -382,16 +382,12 @@ void Placement::balance(const meta::Map& map) {
     }
     ++at;
     balanced_last_ = id;
-    // Do not transfer leadership to a node that is receiving snapshots, is replaying its log, or
-    // has a slow disk. A node gives its leaderships away if its disk is slower by kSlowDiskFactor
-    // (replicas.cc). The limit here is stricter, so that the target does not hand the leadership
-    // straight back.
-    constexpr int64_t kSlowerFactor = 2;
+    // Do not transfer leadership to a node that is receiving snapshots, or would be a worse leader.
     meta::Group target = *wanted;
     target.preferred = preferred_leader(map, *wanted, node_.id());
     const NodeReport report = node_.peers().report_of(target.preferred);
-    if (arriving_.contains(target.preferred) || report.is_behind ||
-        report.is_slower_than(node_.peers().report_of(node_.id()), kSlowerFactor)) {
+    if (arriving_.contains(target.preferred) ||
+        !report.can_succeed(node_.peers().report_of(node_.id()))) {
       continue;
     }
     if (const auto led = led_.find(id); led == led_.end() || now_ >= led->second.balance_at) {

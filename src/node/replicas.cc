@@ -34,6 +34,9 @@ constexpr Duration kMarksEvery = Duration::seconds(1);
 // leader moves if all disks become slow together.
 constexpr int64_t kSlowDiskFactor = 4;
 constexpr Duration kSlowDiskLasts = Duration::seconds(1);
+// The same wait for a node that reaches fewer nodes than a peer does. In a large cluster, it takes
+// some seconds until all nodes have noticed a crash and reported it.
+constexpr Duration kBrokenLinkLasts = Duration::seconds(5);
 
 // After this node's replica has halted, the other replicas get this many election timeouts to elect
 // a leader. If they elect none, the whole group is reported as halted.
@@ -456,28 +459,37 @@ void Replicas::give_up_leadership() {
   });
 }
 
-// Transfers this node's leaderships away if its disk has been much slower than a peer's for a
-// while. A leader's proposals wait for its own flushes, so its disk slows down every write of its
-// groups. The comparison is relative: if all disks are slow, no leader moves.
-void Replicas::leave_slow_disk() {
+// Transfers this node's leaderships away if a peer would have been a better leader for a while:
+// - Its disk is much faster. A leader's proposals wait for its own flushes, so its disk slows down
+//   every write of its groups.
+// - It reaches more nodes. A node cannot serve a group whose leader it does not reach.
+// Both comparisons are relative: if all disks are slow, or a node is down for all, no leader moves.
+void Replicas::yield_to_better_leaders() {
   const NodeReport own = parts_.peers.report_of(context_.options.id);
   const auto is_faster = [&](NodeId peer) {
     const NodeReport other = parts_.peers.report_of(peer);
-    return own.is_slower_than(other, kSlowDiskFactor) && !other.is_behind;
+    return own.is_slower_than(other, kSlowDiskFactor) && !other.is_behind &&
+           !other.reaches_fewer_than(own) && parts_.peers.is_alive(peer);
   };
-  if (std::ranges::none_of(parts_.peers.all(), is_faster)) {
-    slow_disk_transfer_at_ = Instant::never();
+  const auto is_better = [&](NodeId peer) {
+    const NodeReport other = parts_.peers.report_of(peer);
+    return is_faster(peer) ||
+           (own.reaches_fewer_than(other) && other.can_succeed(own) && parts_.peers.is_alive(peer));
+  };
+  if (std::ranges::none_of(parts_.peers.all(), is_better)) {
+    yield_at_ = Instant::never();
     return;
   }
-  slow_disk_transfer_at_ = std::min(slow_disk_transfer_at_, context_.now + kSlowDiskLasts);
-  if (context_.now < slow_disk_transfer_at_) {
+  const bool is_slow = std::ranges::any_of(parts_.peers.all(), is_faster);
+  yield_at_ = std::min(yield_at_, context_.now + (is_slow ? kSlowDiskLasts : kBrokenLinkLasts));
+  if (context_.now < yield_at_) {
     return;
   }
-  slow_disk_transfer_at_ = Instant::never();
+  yield_at_ = Instant::never();
   for_each([&](Group& group) {
     const NodeId successor = successor_in(
-        group, [&](const raft::PeerView& peer) { return !peer.doubted && is_faster(peer.node); });
-    if (!successor.none() && group.transfer(successor).ok()) {
+        group, [&](const raft::PeerView& peer) { return !peer.doubted && is_better(peer.node); });
+    if (!successor.none() && group.transfer(successor).ok() && is_faster(successor)) {
       ++context_.counters.slow_disk_transfers;
     }
   });

@@ -98,7 +98,7 @@ class Replicas final : public Founding::Site, public Group::Owner {
   void set_halt_reason(GroupId id, const std::string& why) { halted_.at(id) = why; }
   // The functions from here to trust_recovered() are called once per heartbeat interval.
   void retry_halted();
-  void leave_slow_disk();
+  void yield_to_better_leaders();
   // Returns true if a local replica is halted, or is still replaying the log that it had at
   // startup.
   [[nodiscard]] bool check_behind();
@@ -184,9 +184,8 @@ class Replicas final : public Founding::Site, public Group::Owner {
   Instant marks_at_;  // when the leaders next send their state digests
   // The replicas that are still replaying their logs, each with its last log index at startup.
   std::map<GroupId, Index> replaying_;
-  // When this node will transfer its leaderships because its disk is slow; never() while the disk
-  // is fast enough.
-  Instant slow_disk_transfer_at_ = Instant::never();
+  // When this node will transfer its leaderships; never() while no peer would be a better leader.
+  Instant yield_at_ = Instant::never();
   std::shared_ptr<bool> alive_ = std::make_shared<bool>(true);
 };
 

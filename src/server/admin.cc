@@ -161,6 +161,21 @@ uint64_t entries_to_apply(const node::Node& node) {
   return entries;
 }
 
+// Returns the live nodes that hear from fewer peers than another node does.
+std::set<NodeId> find_badly_connected(const node::Node& node) {
+  const node::Peers& peers = node.peers();
+  std::set<NodeId> found = {node.id()};
+  node::NodeReport best = peers.report_of(node.id());
+  for (const NodeId peer : peers.all()) {
+    if (peers.is_alive(peer)) {
+      found.insert(peer);
+      best.live_peers = std::max(best.live_peers, peers.report_of(peer).live_peers);
+    }
+  }
+  std::erase_if(found, [&](NodeId id) { return !peers.report_of(id).reaches_fewer_than(best); });
+  return found;
+}
+
 Result<http::Changed> changed_of(const meta::Answer& answer) {
   RETURN_IF_ERROR(answer);
   http::Changed changed;
@@ -345,16 +360,18 @@ void NodeAdmin::confirm_status(UniqueFunction<void(const http::ClusterStatus&)> 
   struct Confirmation {
     http::ClusterStatus status;
     UniqueFunction<void(const http::ClusterStatus&)> done;
+    std::set<NodeId> badly_connected;
     size_t awaited = 1;
 
     void count_down() {
       if (--awaited == 0) {
-        find_must_run(status);
+        find_must_run(status, badly_connected);
         done(status);
       }
     }
   };
-  const auto all = std::make_shared<Confirmation>(Confirmation{status(), std::move(done)});
+  const auto all = std::make_shared<Confirmation>(
+      Confirmation{status(), std::move(done), find_badly_connected(parts_.node)});
   for (http::NodeStatus& node : all->status.nodes) {
     if (!node.ready || node.id == parts_.node.id()) {
       continue;
@@ -412,6 +429,10 @@ void NodeAdmin::add_warnings(const meta::Map& known, http::ClusterStatus& status
                                 " is nearly full, so writes that add data are refused there.");
     }
   }
+  for (const NodeId id : find_badly_connected(parts_.node)) {
+    status.warnings.push_back("Node " + std::to_string(id.value()) +
+                              " cannot reach all running nodes. Check the network between them.");
+  }
   if (is_lease_short()) {
     status.warnings.push_back(
         "The lease of " + std::to_string(parts_.config.lease.millis()) +
@@ -466,7 +487,7 @@ void NodeAdmin::judge_nodes(http::ClusterStatus& status) {
         node.id == status.node ? status.ready_why : unready(node.id, links_changed_at_);
     node.ready = node.ready_why.empty();
   }
-  find_must_run(status);
+  find_must_run(status, find_badly_connected(parts_.node));
 }
 
 // Returns true if this node must become unready when `group` has no leader. That applies if the

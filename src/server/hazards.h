@@ -6,6 +6,7 @@
 #pragma once
 
 #include <map>
+#include <set>
 #include <string>
 #include <utility>
 #include <vector>
@@ -29,13 +30,15 @@ struct Hazard {
 
 // Sets NodeStatus::must_run for each node that must not be stopped. A node may stop if every group
 // keeps a majority of ready voters without the node's host. The result assumes that only one host
-// stops at a time.
-inline void find_must_run(http::ClusterStatus& status) {
+// stops at a time. The nodes in `badly_connected` do not count, since they may not reach each
+// other.
+inline void find_must_run(http::ClusterStatus& status,
+                          const std::set<NodeId>& badly_connected = {}) {
   std::map<NodeId, bool> is_ready;
   std::map<NodeId, NodeId> host_of;  // a host is identified by its first node
   std::map<std::pair<std::string, std::string>, NodeId> hosts;
   for (const http::NodeStatus& node : status.nodes) {
-    is_ready[node.id] = node.ready;
+    is_ready[node.id] = node.ready && !badly_connected.contains(node.id);
     host_of[node.id] = node.host.empty()
                            ? node.id
                            : hosts.try_emplace({node.zone, node.host}, node.id).first->second;
@@ -58,7 +61,8 @@ inline void find_must_run(http::ClusterStatus& status) {
       node.must_run = "this node does not know the groups of the cluster";
     } else if (groups != 0) {
       node.must_run = std::to_string(groups) + (groups == 1 ? " group" : " groups") +
-                      " would have no majority of ready nodes";
+                      " would have no majority of ready nodes" +
+                      (badly_connected.empty() ? "" : " with working links");
     }
   }
 }

@@ -125,6 +125,32 @@ def test_a_ring_with_a_gap_goes_on(cluster, network):
     load.verify()
 
 
+def test_all_leaders_move_to_the_node_that_reaches_both_ends_of_a_broken_link(cluster, network):
+    def leaders():
+        return [(group["leader"], group["term"]) for group in cluster.nodes[3].status(30)["groups"]]
+
+    def changes():
+        before = leaders()
+        time.sleep(4)  # long enough for the balancer to act
+        return "" if leaders() == before and all(node == 3 for node, _ in before) else str(before)
+
+    cluster.wait_settled()
+    network.drop(1, 2)
+    network.drop(2, 1)
+    cluster.wait(changes)
+    for node in cluster.nodes.values():
+        cluster.wait(lambda: "" if node.ready() else f"node {node.number} is not ready")
+        client = node.client(20)
+        assert all(client.insist("PUT", f"/v1/kv/k{number}", "v").ok for number in range(20))
+        client.close()
+    cluster.wait(lambda: [row for row in cluster.nodes[3].status(30)["nodes"] if not row["ready"]])
+    status = cluster.nodes[3].status(30)
+    assert not status["nodes"][2]["may_stop"]
+    assert any("Node 1 cannot reach" in warning for warning in status["warnings"])
+    network.heal()
+    cluster.wait(lambda: "" if len({node for node, _ in leaders()}) == 3 else "not balanced")
+
+
 def test_a_cable_that_flaps(cluster, network, rounds):
     with Load(cluster) as load:
         for turn in range(rounds(12, quick=5)):
