@@ -131,7 +131,7 @@ namespace {
 // after which there is nothing left to release.
 bool is_answered(const Status& status) {
   return status.code() != Code::kUnavailable && status.code() != Code::kUnknownOutcome &&
-         status.code() != Code::kTimeout;
+         status.code() != Code::kTimeout && status.code() != Code::kResourceExhausted;
 }
 
 }  // namespace

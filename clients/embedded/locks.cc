@@ -57,7 +57,8 @@ class EmbeddedBackend final : public locks::VerbBackend<EmbeddedBackend> {
         continue;
       }
       const Code code = token.status().code();
-      const bool is_transient = code == Code::kUnavailable || code == Code::kUnknownOutcome;
+      const bool is_transient = code == Code::kUnavailable || code == Code::kUnknownOutcome ||
+                                token.status().reason() == Reason::kOverloaded;
       if (!is_transient || is_over() || Clock::now() >= end) {
         return token;
       }

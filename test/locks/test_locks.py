@@ -185,6 +185,21 @@ def test_the_calls_of_older_services(shared):
     assert post(second, "/unlock", {"resource": "r", "client_id": "c1"}).status == 404
 
 
+def test_a_release_that_is_refused_as_overloaded_is_sent_again(shared, monkeypatch):
+    ask, refusals = quorate.transport.Transport.ask, [quorate.ResourceExhausted("overloaded")] * 2
+
+    def refusing(transport, call, *more, **options):
+        if refusals and "/release" in call.path:
+            raise refusals.pop()
+        return ask(transport, call, *more, **options)
+
+    monkeypatch.setattr(quorate.transport.Transport, "ask", refusing)
+    with session(shared) as first, session(shared) as second:
+        first.acquire("overloaded").release()
+        second.acquire("overloaded", wait=SOON).release()
+    assert not refusals
+
+
 def test_a_watch_tells_who_holds_a_lock(shared):
     first, second, _ = shared.nodes.values()
     process = subprocess.Popen([BINARY, "lock", "watch", "w/", "--json", "--count", "3", "--node",

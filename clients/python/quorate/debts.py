@@ -6,15 +6,17 @@ import threading
 from collections import deque
 from typing import Any, Callable, Deque
 
-from .errors import Error, Unavailable, UnknownOutcome
+from .errors import Error, ResourceExhausted, Unavailable, UnknownOutcome
 from .transport import Transport
 
 Debt = Callable[[Transport], Any]
+# After these errors, the lock may still be held.
+TRANSIENT = (Unavailable, UnknownOutcome, ResourceExhausted)
 
 
 class Debts:
     """A queue of pending releases. Each is a function of a Transport that is retried until it no
-    longer raises Unavailable or UnknownOutcome, so it must reuse its idempotency keys."""
+    longer raises a transient error, so it must reuse its idempotency keys."""
 
     def __init__(self) -> None:
         self._owed: Deque[Debt] = deque()
@@ -35,7 +37,7 @@ class Debts:
             while self._owed:
                 try:
                     self._owed[0](transport)
-                except (Unavailable, UnknownOutcome):
+                except TRANSIENT:
                     return False
                 except Error:
                     pass  # the cluster has rejected it, so there is nothing to release

@@ -38,7 +38,7 @@ class TooLarge(Error):
 
 
 class ResourceExhausted(Error):
-    """A queue is full. The call had no effect, and a later retry may succeed."""
+    """A queue is full, or the cluster is overloaded. A later retry may succeed."""
     code = "resource_exhausted"
 
 

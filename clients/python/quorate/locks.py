@@ -17,7 +17,7 @@ from urllib.parse import urlencode
 
 from .calls import Call, Connecting, Lost, Watchdog, Settings, is_forgotten
 from .claims import Claim, Holds, now
-from .debts import Debt, Debts
+from .debts import TRANSIENT, Debt, Debts
 from .errors import (AlreadyExists, Error, LeaseLost, NotFound, PreconditionFailed, TimedOut,
                      Unavailable, UnknownOutcome)
 from .held import Held
@@ -357,7 +357,7 @@ class LockSession:
         debt = self._debt(name, count)
         try:
             return cast(int, debt(self._transport))
-        except (Unavailable, UnknownOutcome):
+        except TRANSIENT:
             self._owe(debt)
             return None
         except Error:
