@@ -296,8 +296,8 @@ def test_a_node_with_a_halted_meta_group_does_nothing_for_a_deleted_user(directo
     assert client_of(stale, f"Bearer {new}").get("/v1/kv/key").status_code == 503
     statuses = statuses_of_all_routes(ann)
     del statuses["get", "/v1/locks:watch"], statuses["post", "/v1/kv:commands"]
-    with pytest.raises(httpx.ReadTimeout), ann.stream("GET", "/v1/locks:watch", timeout=1) as watch:
-        assert not any("ready" in line for line in watch.iter_lines())
+    with ann.stream("GET", "/v1/locks:watch") as watch:
+        assert "cannot confirm" in next(watch.iter_lines())
     assert "cannot confirm" in ann.post("/v1/kv:commands", content=encoded([[b"TYPE", b"k"]])).text
     assert not {name: status for name, status in statuses.items() if status not in (400, 503)}
     assert statuses["post", "/v1/lock-owners/{owner}/renew"] == 503

@@ -119,7 +119,7 @@ class LockWatches::LockWatch final : public verb::Watch {
 
   void compare(const Result<lock::LockDetails>& details) {
     if (!details.ok() && details.status().code() != Code::kNotFound) {
-      retry();
+      on_failure(details.status());
       return;
     }
     if (details.ok()) {
@@ -137,7 +137,7 @@ class LockWatches::LockWatch final : public verb::Watch {
 
   void compare(const Result<lock::LockPage>& page) {
     if (!page.ok()) {
-      retry();
+      on_failure(page.status());
       return;
     }
     for (const lock::LockSummary& summary : page->locks) {
@@ -205,9 +205,12 @@ class LockWatches::LockWatch final : public verb::Watch {
       say("ready", R"({"type":"ready"})");
     }
   }
-  // Starts the scan again after a failed query. The error is not sent to the client: while a group
-  // has no leader, its locks cannot change, so the client misses nothing.
-  void retry() {
+  // If the first scan fails, the watch ends, so that its client can try another node. A later scan
+  // is retried: while a group has no leader, its locks cannot change, so the client misses nothing.
+  void on_failure(const Status& status) {
+    if (!ready_) {
+      return owner_.loop_.end(*this, status);
+    }
     pages_ = 0;
     scanned_index_.reset();
     set_stale(0, true);
