@@ -313,7 +313,8 @@ void Pipeline::on_answer(const kv::Ran& ran) {
     sent_.writes = true;
     sent_.has_speculative = sent_.has_speculative || (ran.end == kv::Ran::End::kTooLong &&
                                                       sent_.run.kind != kv::Run::Kind::kBlocking);
-    return send();
+    // Each attempt scans the arguments several times, so a large batch yields to others first.
+    return sent_.commands.size() > kRunBytesMax ? send_later(kRetryPauseStep) : send();
   }
   report_if_slow(ran.sizes.size());
   backend_.lookups += ran.lookups;
