@@ -343,16 +343,20 @@ void Observer::check_digest(NodeId id, const node::Group& group, Seen& seen) {
   if (!group.state().is_between_entries()) {
     return;
   }
-  std::map<Index, uint64_t>& digests = histories_[group.id()].digests;
-  const uint64_t digest = group.machine().digest();
-  const auto [it, fresh] = digests.emplace(group.applied(), digest);
-  if (!fresh && it->second != digest) {
-    report(
-        id, group,
-        "has a state digest that differs from a peer's at applied index " + text(group.applied()));
-  }
-  if (digests.size() > kDigestsMax) {
-    digests.erase(digests.begin());
+  const auto compare = [&](std::map<Index, uint64_t>& values, uint64_t value, const char* what) {
+    if (values.emplace(group.applied(), value).first->second != value) {
+      report(id, group,
+             std::string("has ") + what + " that differs from a peer's at applied index " +
+                 text(group.applied()));
+    }
+    if (values.size() > kDigestsMax) {
+      values.erase(values.begin());
+    }
+  };
+  History& history = histories_[group.id()];
+  compare(history.digests, group.machine().digest(), "a state digest");
+  if (const std::optional<uint64_t> steps = group.machine().steps_of(group.applied())) {
+    compare(history.steps, *steps, "a step count");
   }
 }
 

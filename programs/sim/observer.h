@@ -7,7 +7,8 @@
 //   3. leader completeness   a leader has every entry that was committed in an earlier term. (A
 //                            leader that was paused may lack the entries of later terms.)
 //   4. committed prefix      what is committed at an index never differs and never changes
-//   5. state machine safety  machines with the same applied index have equal digests
+//   5. state machine safety  machines with the same applied index have equal digests, and have
+//                            charged the same work for that entry
 //   6. monotonicity          the term and the commit index of a process never decrease
 //   7. leases                no node becomes leader while an earlier leader's lease is still valid
 //   8. promises              a vote or an acknowledgement that was sent still holds after a restart
@@ -91,6 +92,7 @@ class Observer {
     std::map<Term, NodeId> leaders;
     std::vector<Committed> entries;  // by index; slot 0 is unused
     std::map<Index, uint64_t> digests;
+    std::map<Index, uint64_t> steps;  // see GroupMachine::steps_of()
   };
   // The state of a replica when it was last observed. `life` identifies the process that ran it.
   struct Seen {

@@ -90,6 +90,7 @@ class State {
   void restore_begin();
   [[nodiscard]] Status restore_piece(std::string_view piece);
   [[nodiscard]] Status restore_end();
+  [[nodiscard]] uint64_t steps() const { return 0; }  // each command is a single lookup
   [[nodiscard]] uint64_t digest() const;
   void check_invariants() const {}
   [[nodiscard]] size_t memory_bytes() const { return sizeof(*this) + places_.size() * 64; }

@@ -32,6 +32,7 @@
 #include "state/batch.h"
 #include "state/proposer.h"
 #include "state/routing.h"
+#include "state/slots.h"
 #include "verb/call.h"
 
 namespace quorate::kv {
@@ -341,18 +342,25 @@ class Api {
   };
   template <class T, class F>
   void send(GroupId group, const Encoded& command, const WriteOptions& options, F&& done) {
-    proposer_.propose({.group = group,
-                       .service = ServiceId::kKv,
-                       .session = options.session,
-                       .body = command.bytes,
-                       .timeout = options.timeout,
-                       .key = options.key,
-                       .level = command.level,
-                       .is_internal = options.is_internal},
-                      [done = std::forward<F>(done)](const Status& status, std::string_view answer,
-                                                     const Origin& origin) mutable {
-                        done(result_of<T>(status, answer), origin);
-                      });
+    // The active level enables the limits that older releases lack (ApplyContext::level).
+    const state::Command proposal = {.group = group,
+                                     .service = ServiceId::kKv,
+                                     .session = options.session,
+                                     .body = command.bytes,
+                                     .timeout = options.timeout,
+                                     .key = options.key,
+                                     .level = std::max(command.level, proposer_.active_level()),
+                                     .is_internal = options.is_internal};
+    auto on_answer = [done = std::forward<F>(done)](const Status& status, std::string_view answer,
+                                                    const Origin& origin) mutable {
+      done(result_of<T>(status, answer), origin);
+    };
+    // Commands with kOwnSession need not keep their order.
+    if (std::same_as<T, Settled> && options.is_internal && options.session == state::kOwnSession) {
+      proposer_.propose_despite_overload(proposal, std::move(on_answer));
+    } else {
+      proposer_.propose(proposal, std::move(on_answer));
+    }
   }
   // Checks the fencing token in `options`, and appends the prefix that turns the following command
   // into a Fenced command.

@@ -39,8 +39,11 @@ std::string ordered_of(const IndexRecord& index, std::string_view value) {
   return ordered;
 }
 
-// For each index of a keyspace, the result of ordered_of().
-using IndexedValues = std::array<std::string, limits::kKvIndexesMax>;
+struct IndexedValues {
+  std::array<std::string, limits::kKvIndexesMax> ordered;  // ordered_of() for each index
+  // An index that cannot hold its value, because that is too long or the document is too deep.
+  const SecondaryIndexes::Index* exceeded = nullptr;
+};
 
 bool is_maintained(const IndexRecord& index) { return is_kept(index.stage); }
 bool is_enforced(const IndexRecord& index) { return index.unique && is_kept(index.stage); }
@@ -57,16 +60,19 @@ IndexedValues indexed_values(std::span<const SecondaryIndexes::Index> indexes,
       count = at + 1;
     }
   }
-  find_fields(value, std::span(fields).first(count));
   IndexedValues values;
+  if (!find_fields(value, std::span(fields).first(count))) {
+    values.exceeded = &indexes[count - 1];
+  }
   for (size_t at = 0; at < count; ++at) {
     // Indexes may share a path, and encoding a number with millions of digits is slow.
     const auto first = static_cast<size_t>(
         std::ranges::find(fields, fields[at].path, &JsonField::path) - fields.begin());
     if (first < at) {
-      values[at] = values[first];
-    } else {
-      (void)append_ordered(fields[at].value, values[at]);
+      values.ordered[at] = values.ordered[first];
+    } else if (fields[at].value.kind != JsonScalar::Kind::kNone &&
+               !append_ordered(fields[at].value, values.ordered[at])) {
+      values.exceeded = &indexes[at];
     }
   }
   return values;
@@ -76,6 +82,14 @@ Status not_unique(std::string_view name) {
   return Status(Code::kAlreadyExists,
                 "another key has this value, and the index '" + std::string(name) + "' is unique",
                 Reason::kNotUnique);
+}
+
+Status not_indexable(std::string_view name) {
+  static_assert(limits::kKvIndexedBytesMax == 512 && limits::kJsonDepthMax == 32);
+  return Status(Code::kTooLarge,
+                "the unique index '" + std::string(name) +
+                    "' cannot check this document; the limits are 509 bytes for a text, 500 digits "
+                    "and an exponent of 30000 for a number, and 32 levels of nesting");
 }
 
 // Returns the smallest index number that is unused in the keyspace. An index that is being dropped
@@ -118,7 +132,8 @@ Result<const SecondaryIndexes::Index*> SecondaryIndexes::find_ready(KeyspaceId k
     return Status(Code::kPreconditionFailed, "the index is being built");
   }
   if (index->record.stage != Stage::kReady) {
-    return Status(Code::kPreconditionFailed, "the index has failed: its values are not unique");
+    return Status(Code::kPreconditionFailed,
+                  "the index has failed: a value is not unique, or is too large to be checked");
   }
   return index;
 }
@@ -146,8 +161,8 @@ uint64_t SecondaryIndexes::plan(KeyspaceId keyspace, std::string_view key, std::
       continue;
     }
     work += before.size() + after.size();
-    const std::string& old_place = old_values[at];
-    const std::string& new_place = new_values[at];
+    const std::string& old_place = old_values.ordered[at];
+    const std::string& new_place = new_values.ordered[at];
     if (old_place == new_place) {
       continue;
     }
@@ -162,8 +177,14 @@ uint64_t SecondaryIndexes::plan(KeyspaceId keyspace, std::string_view key, std::
   return work;
 }
 
+void SecondaryIndexes::charge(std::string_view entry) const {
+  constexpr uint64_t kEntryWork = 128;
+  work_ += level_ > 0 ? kEntryWork + entry.size() : 0;
+}
+
 void SecondaryIndexes::write_planned() {
   for (const Planned& change : planned_) {
+    charge(change.entry);
     if (change.adds) {
       add_entry(*change.index, change.entry);
     } else if (table_.erase(change.entry)) {
@@ -188,6 +209,7 @@ bool SecondaryIndexes::is_taken(KeyspaceId keyspace, const std::string& prefix,
                                 std::string_view key, Stamp at) const {
   for (Table::Cursor entry = table_.at_or_after(prefix);
        entry.valid() && entry.key().starts_with(prefix); entry.next()) {
+    charge(entry.key());
     const std::string_view other = entry.key().substr(prefix.size());
     if (other != key && other.size() <= limits::kKeyBytesMax &&
         live_record(table_, {keyspace, RecordKind::kKey, other}, at).item.found()) {
@@ -201,9 +223,12 @@ Status SecondaryIndexes::check_unique(KeyspaceId keyspace, std::string_view key,
                                       std::string_view value, Stamp at) const {
   const std::span<const Index> indexes = of(keyspace);
   const IndexedValues values = indexed_values(indexes, is_enforced, value);
+  if (level_ > 0 && values.exceeded != nullptr) {
+    return not_indexable(values.exceeded->name);
+  }
   for (size_t number = 0; number < indexes.size(); ++number) {
     const Index& index = indexes[number];
-    const std::string& ordered = values[number];
+    const std::string& ordered = values.ordered[number];
     if (!ordered.empty() && !MUTANT(index_lets_twins_in) &&
         is_taken(keyspace, entry_prefix(keyspace, index.record.number) + ordered, key, at)) {
       return not_unique(index.name);
@@ -223,13 +248,17 @@ Status SecondaryIndexes::check_unique(const PutMany& command, const ApplyContext
   std::vector<std::map<std::string, std::string_view>> owners(indexes.size());
   for (const PutMany::Item& item : command.items) {
     const IndexedValues values = indexed_values(indexes, is_enforced, item.value);
+    if (level_ > 0 && values.exceeded != nullptr) {
+      return not_indexable(values.exceeded->name);
+    }
     for (size_t number = 0; number < indexes.size(); ++number) {
-      if (values[number].empty()) {
+      const std::string& ordered = values.ordered[number];
+      if (ordered.empty()) {
         continue;
       }
       const std::string prefix =
-          entry_prefix(command.keyspace, indexes[number].record.number) + values[number];
-      const auto [owner, is_new] = owners[number].try_emplace(values[number], item.key);
+          entry_prefix(command.keyspace, indexes[number].record.number) + ordered;
+      const auto [owner, is_new] = owners[number].try_emplace(ordered, item.key);
       // Look each value up only once, because thousands of expired keys may have it.
       if (is_new ? is_taken(command.keyspace, prefix, item.key, context.at)
                  : owner->second != item.key) {
@@ -247,6 +276,11 @@ Status SecondaryIndexes::check_unique(const PutMany& command, const ApplyContext
 
 Result<bool> SecondaryIndexes::create(const CreateIndex& command, bool has_keys) {
   if (const Index* const index = find(command.keyspace, command.index)) {
+    if (level_ > 0 &&
+        (index->record.stage == Stage::kClearing || index->record.stage == Stage::kFailed)) {
+      return Status(Code::kPreconditionFailed,
+                    "the build of this index has failed; drop the index, and then create it again");
+    }
     if (index->record.path == command.path && index->record.unique == command.unique &&
         index->record.stage != Stage::kDropping) {
       return false;
@@ -308,7 +342,7 @@ void SecondaryIndexes::put_definition(KeyspaceId keyspace, const Index& index) {
 // ---- incremental build and removal -------------------------------------------------------------
 
 // Continues building and dropping the keyspace's indexes, within a budget of `left` steps. Returns
-// true if no work remains. If the build of a unique index finds a duplicate value, the entries
+// true if no work remains. If the build of a unique index refuses a value, the entries
 // built so far are removed, and the index remains in the stage kFailed.
 bool SecondaryIndexes::maintain(KeyspaceId keyspace, Stamp at, uint64_t& left) {
   for (size_t number = 0; number < of(keyspace).size();) {
@@ -333,7 +367,7 @@ bool SecondaryIndexes::maintain(KeyspaceId keyspace, Stamp at, uint64_t& left) {
 }
 
 // Continues building the index, starting after the last key processed (record.cursor). Returns true
-// once the build has ended: the index is ready, or a duplicate value violates its uniqueness.
+// once the build has ended: the index is ready, or a unique index has refused a value.
 bool SecondaryIndexes::build(KeyspaceId keyspace, Index& index, Stamp at, uint64_t& left) {
   const std::string prefix = entry_prefix(keyspace, index.record.number);
   const TableKey begin(keyspace, RecordKind::kKey, {});
@@ -352,16 +386,18 @@ bool SecondaryIndexes::build(KeyspaceId keyspace, Index& index, Stamp at, uint64
     std::string unpacked;
     const Item item = opened(key_record_of(next.record()), unpacked);
     left -= std::min(left, 1 + item.value_bytes / kBytesPerStep);
-    const std::string ordered = ordered_of(index.record, item.value);
-    if (ordered.empty()) {
-      continue;
-    }
+    const IndexedValues values = indexed_values(
+        {&index, 1}, [](const IndexRecord&) { return true; }, item.value);
+    const std::string& ordered = values.ordered.front();
     if (index.record.unique && item.expires > at &&
-        is_taken(keyspace, prefix + ordered, index.record.cursor, at)) {
+        (ordered.empty() ? level_ > 0 && values.exceeded != nullptr
+                         : is_taken(keyspace, prefix + ordered, index.record.cursor, at))) {
       index.record.stage = Stage::kClearing;
       break;
     }
-    add_entry(index, prefix + ordered + index.record.cursor);
+    if (!ordered.empty()) {
+      add_entry(index, prefix + ordered + index.record.cursor);
+    }
   }
   put_definition(keyspace, index);
   return index.record.stage != Stage::kBuilding;
@@ -382,7 +418,7 @@ bool SecondaryIndexes::clear_entries(KeyspaceId keyspace, Index& index, uint64_t
     --index.entries;
   }
   if (index.record.stage == Stage::kClearing) {
-    index.record.stage = Stage::kFailed;  // the cursor names the key with the duplicate value
+    index.record.stage = Stage::kFailed;  // the cursor names the key with the refused value
     put_definition(keyspace, index);
   }
   return true;

@@ -35,6 +35,13 @@ class SecondaryIndexes {
 
   explicit SecondaryIndexes(Table& table) : table_(table) {}
 
+  // Sets the format level of the following commands. At level 0, work() is not counted, and a
+  // unique index ignores the documents that it cannot check instead of refusing them.
+  void set_level(uint8_t level) { level_ = level; }
+  // The cost of the index entries that were visited or changed, in the unit of Keys::work().
+  [[nodiscard]] uint64_t work() const { return work_; }
+  void reset_work() { work_ = 0; }
+
   // Returns true if the index is new, and false if an identical one exists. If the keyspace is
   // empty (`has_keys` is false), there is nothing to build, and the index is ready at once.
   [[nodiscard]] Result<bool> create(const CreateIndex& command, bool has_keys);
@@ -85,6 +92,7 @@ class SecondaryIndexes {
 
   [[nodiscard]] std::span<Index> changeable(KeyspaceId keyspace);
   [[nodiscard]] const Index* find(KeyspaceId keyspace, std::string_view name) const;
+  void charge(std::string_view entry) const;
   void put_definition(KeyspaceId keyspace, const Index& index);
   void add_entry(Index& index, const std::string& entry);
   [[nodiscard]] bool is_taken(KeyspaceId keyspace, const std::string& prefix, std::string_view key,
@@ -95,6 +103,8 @@ class SecondaryIndexes {
   Table& table_;
   std::map<KeyspaceId, std::vector<Index>> indexes_;  // no list is empty
   std::vector<Planned> planned_;  // the changes from plan() that are not yet written
+  uint8_t level_ = state::kFormatLevel;
+  mutable uint64_t work_ = 0;
 };
 
 }  // namespace quorate::kv

@@ -64,6 +64,7 @@ class Walk {
     skip_blanks();
     return left_.empty();
   }
+  [[nodiscard]] bool is_too_deep() const { return is_too_deep_; }
 
  private:
   // The wanted fields whose paths begin with the names that lead to the current value.
@@ -74,6 +75,7 @@ class Walk {
 
   bool value(Match match, size_t depth) {
     if (left_.empty() || depth > limits::kJsonDepthMax) {
+      is_too_deep_ = !left_.empty();
       return false;
     }
     if (left_.front() == '{') {
@@ -277,6 +279,7 @@ class Walk {
   std::array<uint32_t, kBuckets> candidates_ = {};
   const std::span<JsonField> fields_;
   std::string unescaped_;
+  bool is_too_deep_ = false;
 };
 
 void append_utf8(uint32_t point, std::string& out) {
@@ -319,13 +322,15 @@ size_t append_escaped(std::string_view text, size_t at, std::string& out) {
 
 }  // namespace
 
-void find_fields(std::string_view json, std::span<JsonField> fields) {
+bool find_fields(std::string_view json, std::span<JsonField> fields) {
   ASSERT(fields.size() < 32);
-  if (!fields.empty() && !Walk(json, fields).run()) {
+  Walk walk(json, fields);
+  if (!fields.empty() && !walk.run()) {
     for (JsonField& field : fields) {
       field.value = {};
     }
   }
+  return !walk.is_too_deep();
 }
 
 JsonScalar find_field(std::string_view json, std::string_view path) {

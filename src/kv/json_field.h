@@ -30,9 +30,10 @@ struct JsonField {
   std::string_view path = {};
   JsonScalar value = {};
 };
-// Sets the value of each field as find_field() would, but parses the text only once.
+// Sets the value of each field as find_field() would, but parses the text only once. Returns false
+// if the parser gave up because the text is nested too deeply.
 // REQUIRES: there are fewer than 32 fields, and they have no values yet.
-void find_fields(std::string_view json, std::span<JsonField> fields);
+bool find_fields(std::string_view json, std::span<JsonField> fields);
 
 // Decodes the escape sequences of a JSON string to UTF-8. An unpaired surrogate becomes U+FFFD.
 // REQUIRES: `text` is the text of a string scalar from find_field() or parse_scalar().

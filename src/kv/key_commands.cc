@@ -127,18 +127,29 @@ Status KeyCommands::check_many(const PutMany& command, const ApplyContext& conte
     --keys;
     bytes -= static_cast<int64_t>(item.key.size() + handle.item.value_bytes);
   }
-  RETURN_IF_ERROR(keys_.spaces().check_room(command.keyspace, keys, bytes));
+  const Status room = keys_.spaces().check_room(command.keyspace, keys, bytes);
+  if (room.code() == Code::kQuotaExceeded && context.level > 0 && keys_.must_stop() &&
+      keys_.next_expiry() <= context.at) {
+    return Status(Reason::kOverloaded);  // find_item() has left expired keys that take up room
+  }
+  RETURN_IF_ERROR(room);
   return keys_.indexes().check_unique(command, context);
 }
 
-// In a keyspace with a quota, each lookup may remove a thousand expired keys, so a batch can take
-// seconds. It cannot be aborted, but it yields.
+// Finds one of the many keys of a command. Such a command cannot be aborted, but it yields if its
+// keys are expensive: each may have 16 index entries, and in a keyspace with a quota, each lookup
+// may remove a thousand expired keys.
 void KeyCommands::find_item(KeyHandle& handle, const ApplyContext& context) {
-  if (context.yielder != nullptr && keys_.next_expiry() <= context.at &&
-      keys_.spaces().has_quota(handle.keyspace)) {
+  if (context.yielder != nullptr &&
+      (!keys_.indexes().empty() ||
+       (keys_.next_expiry() <= context.at && keys_.spaces().has_quota(handle.keyspace)))) {
     (void)context.yielder->maybe_yield();
   }
-  keys_.find(handle, context.at);
+  if (context.level > 0 && keys_.must_stop()) {
+    keys_.find_without_cleanup(handle, context.at);
+  } else {
+    keys_.find(handle, context.at);
+  }
 }
 
 // Refuses a batch that would block the event loop for too long. A PutMany cannot be rolled back
@@ -181,7 +192,7 @@ Answer KeyCommands::run(const DeleteRange& command, const ApplyContext& context)
   const TableKey begin(command.keyspace, RecordKind::kKey, command.range.begin);
   Removed removed;
   for (uint64_t passed = 0;; ++passed) {
-    // Seek again for each key, because a removal invalidates the cursor. find() below removes a key
+    // Seek again for each key, because a removal invalidates the cursor. The lookup removes a key
     // that has expired, and such a key does not count as deleted.
     const Table::Cursor first = keys_.table().at_or_after(begin.view());
     if (!first.valid() || !first.key().starts_with(begin.prefix())) {
@@ -195,8 +206,9 @@ Answer KeyCommands::run(const DeleteRange& command, const ApplyContext& context)
       removed.more = true;
       break;
     }
+    keys_.charge_bulk_removal();
     KeyHandle handle(command.keyspace, name);
-    keys_.find(handle, context.at);
+    find_item(handle, context);
     if (handle.item.found()) {
       keys_.remove(handle, Change::Kind::kDelete);
       if (!command.is_flush) {
@@ -217,6 +229,9 @@ Answer KeyCommands::run(const ExpireDue& command, const ApplyContext& context) {
          (keys_.next_expiry() <= through || MUTANT(ttl_ignores_stamp_order))) {
     keys_.expire_first();
     ++expired.count;
+    if (context.yielder != nullptr && !keys_.indexes().empty()) {
+      (void)context.yielder->maybe_yield();  // an index has to parse the removed value
+    }
   }
   return expired;
 }

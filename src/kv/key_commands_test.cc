@@ -37,6 +37,24 @@ TEST_F(KvKeyCommands, the_revision_of_a_put_comes_after_the_expiry_that_it_cause
   EXPECT_EQ(written.version, 1u);
 }
 
+TEST_F(KvKeyCommands, removing_small_keys_counts_against_the_work_of_an_entry) {
+  for (int number = 0; number < 1'000; ++number) {
+    set("kept" + std::to_string(number), "");
+    set("short-lived" + std::to_string(number), "", second(101));
+  }
+  next();
+  while (keys.work() < limits::kKvWorkBytesMax - 10 * kBulkRemovalWork) {
+    keys.charge_bulk_removal();
+  }
+  const auto removed = std::get<Removed>(commands.run(DeleteRange{.keyspace = kShop}, context));
+  EXPECT_TRUE(removed.count == 10 && removed.more) << removed.count;
+  context.at = second(101);
+  spaces.put(kShop, {.keys_max = 1'500});
+  const PutMany batch = {.keyspace = kShop, .items = {{"a", "1"}}};
+  EXPECT_EQ(refusal_of(commands.run(batch, context)), Code::kResourceExhausted);
+  EXPECT_EQ(refusal_of(run(batch)), Code::kOk);
+}
+
 TEST_F(KvKeyCommands, a_batch_beyond_the_quota_writes_nothing) {
   spaces.put(kShop, {.keys_max = 2});
   EXPECT_EQ(

@@ -64,11 +64,14 @@ bool Keys::begin(const ApplyContext& context) {
     entry_ = context.index;
     work_ = 0;
     steps_ = 0;
+    indexes_.reset_work();
     log_.begin_entry();
   }
-  if (work_ >= limits::kKvEntryWorkBytesMax) {
+  if (work() >= limits::kKvEntryWorkBytesMax) {
     return false;
   }
+  level_ = context.level;
+  indexes_.set_level(level_);
   log_.begin_command(context.at);
   return true;
 }
@@ -94,6 +97,10 @@ void Keys::find(KeyHandle& handle, Stamp at) {
   if (spaces_.has_any_quota() && due_.next() <= at) {
     make_room(handle.keyspace, at);
   }
+  find_without_cleanup(handle, at);
+}
+
+void Keys::find_without_cleanup(KeyHandle& handle, Stamp at) {
   if (locate(handle) && has_expired(handle.item, at)) {
     remove(handle, Change::Kind::kExpire);
   }
@@ -118,13 +125,21 @@ void Keys::open(KeyHandle& handle) {
 }
 
 // Removes expired keys before a write, so that they do not count against the quota when the
-// leader's expiry command is late. Each call removes at most limits::kExpireItemsMax items.
+// leader's expiry command is late. A call stops once it has freed enough for the largest value. The
+// limit must not depend on the entry's earlier work, which differs between a script and its replay.
 void Keys::make_room(KeyspaceId keyspace, Stamp at) {
   if (!spaces_.has_quota(keyspace)) {
     return;
   }
-  for (size_t left = limits::kExpireItemsMax; left > 0 && due_.next() <= at; --left) {
+  uint64_t freed = 0;
+  for (size_t left = limits::kExpireItemsMax;
+       left > 0 && due_.next() <= at && freed < limits::kValueBytesMax; --left) {
+    if (const std::string_view key = due_.first_item();
+        level_ > 0 && parts_of(key).kind == RecordKind::kKey) {
+      freed += key_record_of(*table_.find(key)).item.value_bytes;
+    }
     expire_first();
+    charge_bulk_removal();
   }
 }
 

@@ -36,10 +36,12 @@ namespace quorate::kv {
 //                     either compressed or needs new memory in the table and the history
 //   kIndexingWork     the cost of parsing one byte for an index
 //   kRemovedPerWork   the number of bytes that can be removed for 1 unit
+//   kBulkRemovalWork  the cost of each key that DeleteRange or make_room() removes
 inline constexpr uint64_t kPackingWork = 3;
 inline constexpr uint64_t kLargeWork = 4;
 inline constexpr uint64_t kIndexingWork = 2;
 inline constexpr uint64_t kRemovedPerWork = 8;
+inline constexpr uint64_t kBulkRemovalWork = 128;
 // Converts between two units of CPU work. The code in src/kv counts copied bytes, and Redis
 // commands count "steps" (redis::Budget). One step takes about as long as copying this many bytes.
 inline constexpr uint64_t kWorkPerStep = 64;
@@ -80,12 +82,18 @@ class Keys {
   // the leader has executed commands such as scripts speculatively, before logging them. That work
   // must not count against the limit of the real log entry.
   void end_entry() { entry_ = {}; }
-  void add_steps(uint64_t steps) { steps_ += steps; }
+  void add_steps(uint64_t steps) {
+    steps_ += steps;
+    total_steps_ += steps;
+  }
+  void charge_bulk_removal() { work_ += level_ > 0 ? kBulkRemovalWork : 0; }
 
   // find() looks the key up for a write, and removes it if it has expired. open() decompresses its
   // value.
   void find(KeyHandle& handle, Stamp at);
   void open(KeyHandle& handle);
+  // Like find(), but never removes other expired keys to make room under a quota.
+  void find_without_cleanup(KeyHandle& handle, Stamp at);
   // Creates or replaces the key. Afterwards `handle` still has the key's previous version and
   // timestamps, but `handle.place` and the string_views into the old record are invalid.
   // REQUIRES: `value` does not point into the table.
@@ -129,16 +137,18 @@ class Keys {
   [[nodiscard]] Stamp next_expiry() const { return due_.next(); }
   // The work that the commands of the current log entry have done so far, in the unit of copied
   // bytes. It includes writing, compressing and parsing values.
-  [[nodiscard]] uint64_t work() const { return work_; }
+  [[nodiscard]] uint64_t work() const { return work_ + indexes_.work(); }
   // The CPU work that the Redis commands of the current log entry have done, in the unit of
   // redis::Budget ("steps").
   [[nodiscard]] uint64_t steps() const { return steps_; }
+  // The same for all entries so far; see Hosted::steps().
+  [[nodiscard]] uint64_t total_steps() const { return total_steps_; }
   // The number of keys that this replica has removed because of their TTL. The count is not
   // replicated.
   [[nodiscard]] uint64_t expired_keys() const { return expired_keys_; }
   // True if the current log entry has done so much work that an incremental command, such as
   // DeleteRange, must stop and leave the rest to a later command.
-  [[nodiscard]] bool must_stop() const { return work_ >= limits::kKvWorkBytesMax; }
+  [[nodiscard]] bool must_stop() const { return work() >= limits::kKvWorkBytesMax; }
   [[nodiscard]] uint64_t digest() const;
   [[nodiscard]] const Table& table() const { return table_; }
   [[nodiscard]] const Due& due() const { return due_; }
@@ -181,6 +191,8 @@ class Keys {
   Index entry_;  // log index of the current command
   uint64_t work_ = 0;
   uint64_t steps_ = 0;
+  uint64_t total_steps_ = 0;
+  uint8_t level_ = 0;  // ApplyContext::level of the current command
   uint64_t expired_keys_ = 0;
   std::string stored_;  // the value of the current write, if it is compressed or copied
   Due due_;

@@ -164,8 +164,8 @@ struct Settled {       // the answer to administrative and background commands
 enum class IndexStage : uint8_t {
   kBuilding = 0,
   kReady = 1,
-  kClearing = 2,  // the build found a duplicate; entries are being removed
-  kFailed = 3,    // the build found a duplicate; all entries are removed
+  kClearing = 2,  // the build has refused a value; entries are being removed
+  kFailed = 3,    // the build has refused a value; all entries are removed
   kDropping = 4,
 };
 

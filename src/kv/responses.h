@@ -151,7 +151,7 @@ struct IndexesResponse {
     bool unique = false;
     IndexStage stage = IndexStage::kReady;
     uint64_t entries = 0;
-    std::string_view conflict = {};  // a key whose value is not unique, if the index has failed
+    std::string_view conflict = {};  // the key whose value made the build of the index fail
     static void fields(auto& self, auto& io) {
       io("index", self.name, kName);
       io("field", self.path, kPath);

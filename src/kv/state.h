@@ -139,6 +139,7 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   [[nodiscard]] uint64_t digest() const { return keys_.digest(); }
   void check_invariants() const;
   [[nodiscard]] uint64_t work() const { return table_.work() - paused_work_; }
+  [[nodiscard]] uint64_t steps() const { return keys_.total_steps(); }
   [[nodiscard]] size_t memory_bytes() const;
   struct Memory {
     // The part of memory_bytes() that counts against the node's limit. It leaves out free blocks

@@ -60,6 +60,7 @@ class State {
   [[nodiscard]] uint64_t digest() const;
   void check_invariants() const;
   [[nodiscard]] uint64_t work() const { return table_.work(); }
+  [[nodiscard]] uint64_t steps() const { return table_.steps() + topology_steps_; }
   [[nodiscard]] size_t memory_bytes() const;
 
   // These functions read the local replica's state directly, without a Query.
@@ -72,6 +73,9 @@ class State {
  private:
   template <class C>
   Answer on(const C& command, Stamp at) {
+    if constexpr (!std::same_as<C, ReportGroups>) {  // the others may plan the whole map again
+      topology_steps_ += map().groups.size() * (map().nodes.size() + 8);
+    }
     return topology_.apply(command, at);
   }
   Answer on(const CreateObject& command, Stamp at);
@@ -99,6 +103,7 @@ class State {
   size_t objects_ = 0;  // both counts are derived from table_
   size_t principals_ = 0;
   uint64_t object_id_last_ = 0;
+  uint64_t topology_steps_ = 0;
   Restore restore_;
 };
 

@@ -10,6 +10,7 @@
 
 #include "base/hash.h"
 #include "meta/image_testing.h"
+#include "state/restart_test.h"
 #include "testing/transcript.h"
 
 namespace quorate::meta {
@@ -142,7 +143,10 @@ class MetaScript final : public Script {
 
   Answer apply(const Command& command) {
     const Result<Command> decoded = decode_command(encode_command(command));
-    return state_->apply(*decoded, {Stamp::from_millis(1000), Index(++index_)});
+    const state::ApplyContext context = {Stamp::from_millis(1000), Index(++index_)};
+    State twin;
+    return state::apply_with_twin(*state_, twin,
+                                  [&](State& replica) { return replica.apply(*decoded, context); });
   }
 
   static std::string said(const Answer& answer) {
@@ -379,7 +383,9 @@ class MetaScript final : public Script {
 };
 
 TEST(meta, transcripts) {
-  testing::check_transcripts(QUORATE_TESTDATA, [] { return std::make_unique<MetaScript>(); });
+  state::expect_steps(7'475, [] {
+    testing::check_transcripts(QUORATE_TESTDATA, [] { return std::make_unique<MetaScript>(); });
+  });
 }
 
 }  // namespace

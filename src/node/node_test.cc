@@ -95,7 +95,7 @@ TEST_F(OneNode, a_replica_halts_at_an_entry_of_a_newer_release_and_goes_on_with_
   ASSERT_TRUE(run_until(Duration::seconds(2), [&] { return leads(id); }));
   ASSERT_TRUE(put("key", "before").ok());
   ASSERT_TRUE(put_at_level(kNewer, "key", "by the newer release").ok());
-  ASSERT_TRUE(put("key2", "after it").ok());
+  ASSERT_TRUE(put("{key}2", "after it").ok());
   stop();
 
   use_release(state::kFormatLevel);

@@ -75,6 +75,7 @@ class Tally final : public state::Hosted {
     return {};
   }
   Status restore_end() override { return {}; }
+  uint64_t steps() const override { return 0; }
   uint64_t digest() const override { return value_; }
   void check_invariants() const override {}
   size_t memory_bytes() const override { return 0; }

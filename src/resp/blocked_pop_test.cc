@@ -113,6 +113,15 @@ TEST_F(BlockedPopTest, a_pop_is_acknowledged_a_second_after_its_reply_has_arrive
   EXPECT_EQ(length(), ":0\r\n");
 }
 
+TEST_F(BlockedPopTest, an_acknowledgement_that_finds_its_entry_full_is_sent_again) {
+  push();
+  blpop();
+  const size_t proposals = groups_.proposals;
+  groups_.full_entries = 1;
+  rig_.run(Duration::seconds(2));
+  EXPECT_EQ(groups_.proposals, proposals + 2);
+}
+
 TEST_F(BlockedPopTest, a_node_that_was_paused_puts_the_element_back) {
   push();
   blpop();

@@ -28,6 +28,17 @@ TEST(resp, transcripts) {
                              [] { return std::make_unique<ScriptOf<OnlyKeys>>(); });
 }
 
+TEST(resp, a_flush_repeats_a_step_that_finds_its_entry_full) {
+  Rig rig;
+  for (const char* const key : {"a", "b", "c", "d"}) {
+    rig.ask(std::string("SET ") + key + " 1");
+  }
+  rig.groups.full_entries = 2;  // one in each group
+  EXPECT_FALSE(rig.ask("FLUSHDB").starts_with('-'));
+  rig.run(Duration::millis(100));
+  EXPECT_EQ(rig.ask("DBSIZE", "b"), ":0\r\n");
+}
+
 TEST(resp, the_row_of_a_command_says_how_it_is_routed) {
   Rig rig;
   const auto routing = [&](std::vector<std::string_view> words) {

@@ -32,6 +32,12 @@ class TwoGroups final : public state::NotifyingProposer, public Topology {
 
   void propose(const state::Command& command, state::Done done) override {
     ++proposals;
+    if (full_entries > 0) {
+      --full_entries;
+      std::string refusal;
+      state::encode_status(Status(Reason::kOverloaded), refusal);
+      return done(Status(), refusal, {});
+    }
     held_.push_back({command, std::string(command.body), {}, std::move(done)});
     run();
   }
@@ -93,6 +99,7 @@ class TwoGroups final : public state::NotifyingProposer, public Topology {
   bool holds = false;       // requests wait for release()
   bool leaderless = false;  // view() shows no leader for the second group
   bool short_of_memory = false;
+  size_t full_entries = 0;  // this many commands find the budget of their entry used up
   size_t proposals = 0;
   size_t queries = 0;
 

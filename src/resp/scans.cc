@@ -379,6 +379,11 @@ void flush(const Place& place, redis::Db db, redis::Db end, const Caller* caller
       {.keyspace = kv::keyspace_of(place.client().keyspace(), db), .is_flush = true},
       {.session = state::kOwnSession, .caller = caller},
       [place, db, end](const Result<kv::Removed>& removed, const state::Origin&) {
+        if (removed.status().reason() == Reason::kOverloaded && !place.connection->is_closed()) {
+          place.client().context().run_after(Duration::millis(2),
+                                             [place, db, end] { flush(place, db, end, nullptr); });
+          return;
+        }
         if (!removed.ok()) {
           return place.fail(removed.status());
         }

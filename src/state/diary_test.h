@@ -19,7 +19,8 @@
 
 namespace quorate::state {
 
-// Appends each command to a log and answers "<count>:<command>". "long" gets a long answer.
+// Appends each command to a log and answers "<count>:<command>". "long" gets a long answer. "slow"
+// and each query take more than half of a service's steps in an entry.
 class Diary {
  public:
   using Command = std::string_view;
@@ -49,6 +50,7 @@ class Diary {
   Answer apply(Command command, const ApplyContext& context) {
     level = context.level;
     ++count_;
+    slow_calls_ += command == "slow" ? 1 : 0;
     table_.put(std::to_string(count_), command);
     if (command == "full" && count_ % 2 == 1) {
       return Status(Code::kResourceExhausted, "full for now");
@@ -56,7 +58,10 @@ class Diary {
     return Answer(command == "long" ? std::string(limits::kSessionAnswerBytesMax + 1, 'x')
                                     : std::to_string(count_) + ":" + std::string(command));
   }
-  [[nodiscard]] Answer query(Query, Stamp) const { return Answer(std::to_string(count_)); }
+  [[nodiscard]] Answer query(Query, Stamp) const {
+    ++slow_calls_;
+    return Answer(std::to_string(count_));
+  }
   [[nodiscard]] Stamp next_due() const { return Stamp::never(); }
   [[nodiscard]] std::string due_command(Stamp) const { return {}; }
   [[nodiscard]] std::unique_ptr<SnapshotSource> freeze() { return table_.freeze(); }
@@ -66,6 +71,9 @@ class Diary {
     RETURN_IF_ERROR(table_.restore_end());
     count_ = table_.size();
     return Status::success();
+  }
+  [[nodiscard]] uint64_t steps() const {
+    return table_.steps() + slow_calls_ * kEntryOwnStepsMax / 2;
   }
   [[nodiscard]] uint64_t digest() const { return table_.digest(); }
   void check_invariants() const { table_.check_invariants(); }
@@ -84,6 +92,7 @@ class Diary {
  private:
   Table table_;
   uint64_t count_ = 0;
+  mutable uint64_t slow_calls_ = 0;
 };
 static_assert(Machine<Diary>);
 

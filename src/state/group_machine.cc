@@ -220,6 +220,9 @@ Status GroupMachine::apply_some(std::string_view payload, const ApplyContext& st
       return Status::success();
     }
   }
+  last_entry_ = stamped.index;
+  last_entry_steps_ = std::exchange(entry_steps_, 0);
+  service_steps_ = {};
   if (answer_.capacity() > kAnswerKeptBytesMax) {
     std::string().swap(answer_);
   }
@@ -268,6 +271,18 @@ Status GroupMachine::apply_one(BatchCommand& command, const ApplyContext& contex
   return Status::success();
 }
 
+// The key-value machine enforces its own share of the budget, because it can tell cheap commands
+// from expensive ones (kv/keys.h). The cache's commands cost nothing, and their senders rely on
+// every logged command taking effect.
+bool GroupMachine::is_entry_full(ServiceId service) const {
+  if (entry_steps_ <= kEntryOwnStepsMax || level_ == 0 || service == ServiceId::kCache) {
+    return false;
+  }
+  const uint64_t own = service_steps_[static_cast<size_t>(service)];
+  return (own > kEntryOwnStepsMax && service != ServiceId::kKv) ||
+         entry_steps_ - own > kEntryOtherStepsMax;
+}
+
 Status GroupMachine::apply_in_service(const BatchCommand& command, const ApplyContext& context,
                                       bool is_heard, Pace* pace) {
   if (!is_paused_) {
@@ -275,6 +290,10 @@ Status GroupMachine::apply_in_service(const BatchCommand& command, const ApplyCo
     if (machine == nullptr) {
       is_known_ = registry_.has(command.service);
       return Status(Code::kInvalidArgument, "this group has no such service");
+    }
+    if (is_entry_full(command.service)) {
+      encode_status(Status(Reason::kOverloaded), answer_);
+      return Status::success();
     }
     last_ = command.service;
     running_.machine = machine;
@@ -288,9 +307,18 @@ Status GroupMachine::apply_in_service(const BatchCommand& command, const ApplyCo
       return Status::success();
     }
   }
+  // Each time slice is measured separately, so that heartbeats and snapshots that read the machine
+  // during a pause do not count. They differ between replicas.
+  const uint64_t steps_before = running_.machine->steps();
   if (pace == nullptr || running_.machine->effort_of(running_.body) == Effort::kShort) {
     running_.run(nullptr);
-  } else if (is_paused_ = !pace->carry_out(running_); is_paused_) {
+  } else {
+    is_paused_ = !pace->carry_out(running_);
+  }
+  const uint64_t steps = running_.machine->steps() - steps_before;
+  entry_steps_ += steps;
+  service_steps_[static_cast<size_t>(command.service)] += steps;
+  if (is_paused_) {
     return Status::success();
   }
   work_max_ = std::max(work_max_, running_.machine->work() - running_.work_before);
@@ -320,6 +348,7 @@ void GroupMachine::speculate(BatchCommand command, const ApplyContext& stamped,
   const Routing routing = take_routing(command.body);
   ApplyContext context = sessions_.foreseen(stamped);
   context.yielder = stamped.yielder;
+  context.level = std::max(level_, command.level);
   Hosted* const machine = own(command.service);
   ASSERT(machine != nullptr, "a speculative command needs a state machine for its service");
   const bool gated = !command.session.none() || !command.key.none();
@@ -483,6 +512,8 @@ void GroupMachine::restore_begin() {
   staged_.reset();
   is_paused_ = false;
   level_ = 0;
+  entry_steps_ = 0;
+  service_steps_ = {};
   sessions_.restore_begin();
   for (const auto& machine : machines_) {
     if (machine != nullptr) {

@@ -13,6 +13,8 @@
 //   4. A request with an outdated epoch (routing.h) is refused, and that refusal is not stored.
 //   5. No command needs more than kCommandWorkMax table lookups and cursor steps
 //      (see check_invariants()).
+//   6. Once an entry has used up its budget (kEntryOwnStepsMax), further commands are refused as
+//      overloaded. The first command always runs.
 //
 // Snapshot image: the magic "QGM1"; the highest format level applied, u8; frames (service u8,
 // length u32, bytes) in the order of the service numbers; 0xff; the digest, u64.
@@ -20,6 +22,7 @@
 
 #include <array>
 #include <memory>
+#include <optional>
 #include <span>
 #include <string>
 #include <string_view>
@@ -168,6 +171,11 @@ class GroupMachine {
   // Returns the largest number of table lookups and cursor steps that any one command has needed on
   // this replica; see kCommandWorkMax.
   [[nodiscard]] uint64_t work_max() const { return work_max_; }
+  // Returns the steps that an entry has used, if it is the last one that was applied here. The
+  // simulator checks that all replicas count the same.
+  [[nodiscard]] std::optional<uint64_t> steps_of(Index entry) const {
+    return last_entry_ == entry ? std::optional(last_entry_steps_) : std::nullopt;
+  }
 
  private:
   // The parser's state while a snapshot is restored piece by piece.
@@ -218,6 +226,7 @@ class GroupMachine {
   // the command.
   [[nodiscard]] Status apply_one(BatchCommand& command, const ApplyContext& context, bool is_heard,
                                  Pace* pace);
+  [[nodiscard]] bool is_entry_full(ServiceId service) const;
   // Executes the command in its service's machine, or resumes it if it is paused. `is_heard` says
   // whether its answer is needed.
   [[nodiscard]] Status apply_in_service(const BatchCommand& command, const ApplyContext& context,
@@ -236,6 +245,11 @@ class GroupMachine {
   size_t machines_end_ = 0;            // one past the last machine that exists
   ServiceId last_ = ServiceId::kNode;  // service of the last command; a prefetch hint
   uint64_t work_max_ = 0;
+  // The steps that the current entry has used, in total and by service.
+  uint64_t entry_steps_ = 0;
+  std::array<uint64_t, kServicesMax> service_steps_ = {};
+  Index last_entry_;
+  uint64_t last_entry_steps_ = 0;
   Running running_;
   uint32_t in_speculation_ = 0;  // a bit for each speculating service
   bool is_paused_ = false;

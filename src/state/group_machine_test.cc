@@ -98,6 +98,83 @@ TEST(group_machine, an_entry_may_be_applied_in_parts) {
   EXPECT_EQ(parts.machine.digest(), whole.machine.digest());
 }
 
+// A group with four services. Each command pauses once, and a query runs during the pause.
+class EntryBudget : public ::testing::Test, private AnswerSink, private Pace {
+ protected:
+  struct YieldingDiary : Diary {
+    static constexpr bool kMayYield = true;
+  };
+  static Registry registry() {
+    Registry registry;
+    for (const ServiceId service :
+         {ServiceId::kKv, ServiceId::kLock, ServiceId::kQueue, ServiceId::kCache}) {
+      registry.add(service, [] { return host<YieldingDiary>(); });
+    }
+    return registry;
+  }
+  // Each letter is a command: (k)eys, (l)ocks, (q)ueues or (c)ache. Capitals are slow commands.
+  // Returns the letters, with a dash for each command that was refused as overloaded.
+  std::string apply(std::string_view letters, uint8_t level = 1, CommandKey last_key = {}) {
+    BatchWriter batch;
+    for (const char& letter : letters) {
+      const size_t kind = std::string_view("klqcKLQ").find(letter);
+      batch.add({.service = static_cast<ServiceId>(1 + kind % 4),
+                 .key = &letter == &letters.back() ? last_key : CommandKey(),
+                 .body = kind < 4 ? "quick" : "slow",
+                 .level = level});
+    }
+    const std::string payload = batch.build();
+    const ApplyContext context = {Stamp::from_millis(1), ++index_};
+    result_ = letters;
+    uint32_t done = 0;
+    do {
+      std::string answer;
+      EXPECT_TRUE(machine_.apply_some(payload, context, this, this, done).ok());
+      EXPECT_TRUE(machine_.query(ServiceId::kLock, "count", context.at, answer).ok());
+    } while (machine_.is_paused());
+    return result_;
+  }
+
+ private:
+  void on_answer(size_t ordinal, const Status&, std::string_view answer) override {
+    Reader reader(answer);
+    if (decode_status(reader).reason() == Reason::kOverloaded) {
+      result_[ordinal] = '-';
+    }
+  }
+  bool may_go_on() override { return true; }
+  bool carry_out(LongWork& work) override {
+    if (!machine_.is_paused()) {
+      work.run(nullptr);
+    }
+    return machine_.is_paused();
+  }
+
+  GroupMachine machine_{registry(), GroupId(1)};
+  Index index_;
+  std::string result_;
+};
+
+TEST_F(EntryBudget, a_service_that_has_used_its_steps_does_not_affect_others) {
+  EXPECT_EQ(apply("LlLlkqLQ"), "LlL-kq-Q");
+  EXPECT_EQ(apply("LLL"), "LL-");
+}
+
+TEST_F(EntryBudget, all_services_together_have_a_limit_too) {
+  EXPECT_EQ(apply("KKKKKQQlKlkc"), "KKKKKQQlK-kc");
+}
+
+TEST_F(EntryBudget, queries_during_a_pause_do_not_count) { EXPECT_EQ(apply("lllll"), "lllll"); }
+
+TEST_F(EntryBudget, there_is_no_limit_at_level_0) { EXPECT_EQ(apply("LLLL", 0), "LLLL"); }
+
+TEST_F(EntryBudget, a_refusal_is_not_stored_and_does_not_hide_a_stored_answer) {
+  const CommandKey key = CommandKey::of("key");
+  EXPECT_EQ(apply("LLl", 1, key), "LL-");
+  EXPECT_EQ(apply("l", 1, key), "l");
+  EXPECT_EQ(apply("LLl", 1, key), "LLl");
+}
+
 TEST(group_machine, a_release_with_other_words_comes_to_the_same_state) {
   const auto digest_with = [](std::string_view words) {
     const std::string_view before = std::exchange(Diary::words, words);

@@ -69,6 +69,13 @@ inline constexpr uint8_t kFormatLevel = 1;
 // the limit.
 inline constexpr uint64_t kCommandWorkMax = 500'000;
 
+// The work budget of a log entry, in steps of about 100 ns (Hosted::steps()). A command is refused
+// as overloaded if the earlier commands of its entry have exceeded one of these limits. The first
+// is for the command's own service. The second is for all other services together, and is larger,
+// so that an overloaded service rarely affects the others. Both are part of format level 1.
+inline constexpr uint64_t kEntryOwnStepsMax = 5'000'000;
+inline constexpr uint64_t kEntryOtherStepsMax = 20'000'000;
+
 // Lets the event loop run in the middle of a long command. The command calls maybe_yield() after
 // each small amount of work. The call may suspend the command while the loop serves other groups;
 // meanwhile nothing changes or reads this state machine.
@@ -91,17 +98,21 @@ class YieldCounter {
   }
   // A step is about 100 ns. Heartbeats and snapshots may read the machine during this call.
   void add(uint64_t steps) {
+    total_ += steps;
     if ((steps_ += steps) >= kStepsPerYield && yielder_ != nullptr) {
       steps_ = 0;
       (void)yielder_->maybe_yield();
     }
   }
+  // The sum of all steps so far, for Hosted::steps().
+  [[nodiscard]] uint64_t total() const { return total_; }
 
  private:
   static constexpr uint64_t kStepsPerYield = 8'192;
 
   Yielder* yielder_ = nullptr;
-  uint64_t steps_ = 0;
+  uint64_t steps_ = 0;  // since the last yield
+  uint64_t total_ = 0;
 };
 
 // Says how a command must be executed.
@@ -232,6 +243,9 @@ class Hosted {
   // A running total of the table lookups and cursor steps of all commands and queries; see
   // kCommandWorkMax.
   [[nodiscard]] virtual uint64_t work() const { return 0; }
+  // A running total of the estimated processor time; see kEntryOwnStepsMax. Queries may add to it,
+  // but the amount that apply() adds must be the same on every replica and in every release.
+  [[nodiscard]] virtual uint64_t steps() const = 0;
   // Returns the current settings version (epoch) of the given object, such as a keyspace. Requests
   // routed with a different version are rejected; see routing.h.
   [[nodiscard]] virtual uint64_t epoch_of(uint64_t) const { return 0; }

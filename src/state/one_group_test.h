@@ -30,6 +30,12 @@ class OneGroup final : public Proposer, public AnswerSink {
       done(weather, {}, {});
       return;
     }
+    if (full_entries > 0) {
+      --full_entries;
+      std::string refusal;
+      encode_status(Status(Reason::kOverloaded), refusal);
+      return done(Status(), refusal, {command.group, ++index, {}, NodeId(1)});
+    }
     if (holds_commands) {
       held.push_back([this, copy = command, body = std::string(command.body),
                       done = std::move(done)]() mutable {
@@ -106,6 +112,7 @@ class OneGroup final : public Proposer, public AnswerSink {
   Stamp now = Stamp::from_millis(1'000);
   Index index;
   uint64_t behind = 0;
+  size_t full_entries = 0;  // this many commands find the budget of their entry used up
   bool reads_here = true;
   bool owes_notification = true;  // initially true, as after the removal of the replica
   size_t queries = 0;

@@ -101,6 +101,10 @@ class Proposer {
  public:
   virtual ~Proposer() = default;
   virtual void propose(const Command& command, Done done) = 0;
+  // Like propose(), but tries again whenever the command's log entry had no budget left for it.
+  // This is for cleanup that no client would retry, such as cancelling the wait of a client that
+  // has left.
+  void propose_despite_overload(Command command, Done done);
   virtual void query(const Query& query, Done done) = 0;
   // Sends a client heartbeat: a query that also renews the leases that it names. The leader answers
   // it and records the renewal only in memory. If the answer is ok, no leader, present or future,

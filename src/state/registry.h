@@ -47,6 +47,7 @@ concept Machine = requires(M machine, const M& seen, const typename M::Command& 
   { machine.restore_begin() } -> std::same_as<void>;
   { machine.restore_piece(bytes) } -> std::same_as<Status>;
   { machine.restore_end() } -> std::same_as<Status>;
+  { seen.steps() } -> std::same_as<uint64_t>;
   { seen.digest() } -> std::same_as<uint64_t>;
   { seen.check_invariants() } -> std::same_as<void>;
   { seen.memory_bytes() } -> std::same_as<size_t>;
@@ -260,6 +261,7 @@ class HostedMachine final : public Hosted {
     }
     return 0;
   }
+  [[nodiscard]] uint64_t steps() const override { return machine_.steps(); }
   [[nodiscard]] uint64_t epoch_of(uint64_t subject) const override {
     if constexpr (requires { machine_.epoch_of(subject); }) {
       return machine_.epoch_of(subject);

@@ -38,6 +38,37 @@ inline std::string restart(std::unique_ptr<Hosted>& machine, std::unique_ptr<Hos
   return is_same ? "restored, the digest is the same" : "restored, the digest differs";
 }
 
+// The steps that apply_with_twin() has measured.
+inline uint64_t measured_steps = 0;
+
+// Applies a command to `machine` by calling `apply(machine)`, and returns the result. Checks that a
+// replica that was just restored from a snapshot, `twin`, counts the same steps for that command.
+template <class M, class Apply>
+auto apply_with_twin(M& machine, M& twin, const Apply& apply) {
+  std::string image;
+  for (const auto source = machine.freeze(); source->next(4'096, image);) {
+  }
+  twin.restore_begin();
+  EXPECT_TRUE(twin.restore_piece(image).ok() && twin.restore_end().ok());
+  const uint64_t twin_before = twin.steps();
+  (void)apply(twin);
+  const uint64_t before = machine.steps();
+  auto result = apply(machine);
+  EXPECT_EQ(machine.steps() - before, twin.steps() - twin_before);
+  measured_steps += machine.steps() - before;
+  return result;
+}
+
+// Checks the total steps of the commands that `run` passes to apply_with_twin().
+template <class Run>
+void expect_steps(uint64_t expected, const Run& run) {
+  measured_steps = 0;
+  run();
+  EXPECT_EQ(measured_steps, expected)
+      << "Steps are part of the log's format (docs/formats/service.md). Update this number only if "
+         "the test's commands have changed, or if the format level has not been released.";
+}
+
 // Checks that a truncated image is rejected and leaves the machine empty.
 template <class State>
 void expect_cut_images_to_be_refused(State& state) {

@@ -6,6 +6,7 @@
 
 #include "base/assert.h"
 #include "base/crc.h"
+#include "state/table.h"
 
 namespace quorate::state {
 namespace {
@@ -324,6 +325,8 @@ void Spill::written(uint64_t number, bool is_written) {
 // ---- reading ------------------------------------------------------------------------------------
 
 std::string_view Spill::read(const Spilled& item) const {
+  constexpr uint64_t kReadSteps = 16;
+  steps_ += kReadSteps + Table::steps_for(item.bytes);
   const Block& block = blocks_.at(number_of(item));
   if (block.where != Where::kFile) {
     return std::string_view(block.bytes).substr(offset_of(item) - block.begin, item.bytes);

@@ -84,6 +84,9 @@ class Spill {
   bool append(const Spilled& item, std::string& out) const;
   // True if any item was found to be damaged.
   [[nodiscard]] bool is_damaged() const { return is_damaged_; }
+  // The cost of all calls of read() so far, for Hosted::steps(). It does not depend on whether an
+  // item was in memory or on disk, because that differs between replicas.
+  [[nodiscard]] uint64_t steps() const { return steps_; }
   // Frees the copies that read() has made.
   void end_reads() const { read_.clear(); }
 
@@ -158,6 +161,7 @@ class Spill {
   mutable uint64_t window_number_ = UINT64_MAX;
   mutable std::string window_;
   mutable bool is_damaged_ = false;
+  mutable uint64_t steps_ = 0;
   mutable std::deque<std::string> read_;  // backs the views returned by read()
 };
 

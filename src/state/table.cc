@@ -157,7 +157,9 @@ std::optional<std::string_view> Table::find(std::string_view key) const {
   if (!place.found()) {
     return std::nullopt;
   }
-  return entries_.record(place.path_.found);
+  const std::string_view record = entries_.record(place.path_.found);
+  record_steps_ += steps_for(record.size());
+  return record;
 }
 
 Table::Cursor Table::any_between(std::string_view begin, std::string_view end,
@@ -169,6 +171,7 @@ Table::Cursor Table::any_between(std::string_view begin, std::string_view end,
 
 void Table::put(const Place& place, const RecordParts& record) {
   ASSERT(record.size() <= kRecordBytesMax, "the record exceeds the table's size limit");
+  record_steps_ += kChangeSteps + steps_for(place.key_.size() + record.size());
   if (freeze_ != nullptr) {
     keep_old(place);
   }
@@ -219,6 +222,7 @@ void Table::erase(const Place& place) {
   if (journal_ != nullptr) {
     journal_->add(place.key_, old);
   }
+  record_steps_ += kChangeSteps + steps_for(place.key_.size() + old.size());
   digest_ -= digest_of(place.key_, old);
   bytes_ -= place.key_.size() + old.size();
   if (is_hashed(place.key_)) {

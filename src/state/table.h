@@ -229,6 +229,11 @@ class Table {
   // Counts lookups and cursor steps, so that tests can detect a command that does too much work
   // (kCommandWorkMax). The count is not part of the replicated state.
   [[nodiscard]] uint64_t work() const { return work_; }
+  // The cost of all lookups, cursor steps and changes so far, for Hosted::steps(). It depends only
+  // on the calls and on the table's content, and not on the layout in memory.
+  [[nodiscard]] uint64_t steps() const { return work_ * kLookupSteps + record_steps_; }
+  // The cost of copying or parsing this many bytes.
+  [[nodiscard]] static constexpr uint64_t steps_for(size_t bytes) { return bytes / 64; }
 
   // Starts a snapshot of the current state. The returned source can be read while the table
   // changes. `header` holds the part of the state machine's state that is outside the table. Only
@@ -257,6 +262,9 @@ class Table {
   void check_invariants() const;
 
  private:
+  static constexpr uint64_t kLookupSteps = 3;
+  static constexpr uint64_t kChangeSteps = 8;
+
   class Source;
   // The state of a snapshot in progress. The snapshot must show the table as it was at freeze(). So
   // if a key changes before the snapshot has reached it, `aside` saves its old state: the byte 1
@@ -304,6 +312,7 @@ class Table {
   uint64_t bytes_ = 0;
   uint64_t digest_ = 0;
   mutable uint64_t work_ = 0;
+  mutable uint64_t record_steps_ = 0;  // for the records that find() returned, and for changes
   std::unique_ptr<Freeze> freeze_;
   Journal* journal_ = nullptr;
   Restore restore_;

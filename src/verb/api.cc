@@ -38,15 +38,19 @@ void ApiBase::send_command(GroupId group, Encodable command, const CallOptions& 
   body.clear();
   // The active level enables the limits that older releases lack (ApplyContext::level).
   const uint8_t level = std::max(command.encode(command.verb, body), proposer_.active_level());
-  proposer_.propose({.group = group,
-                     .service = service_,
-                     .session = {},
-                     .body = body,
-                     .timeout = options.timeout,
-                     .key = options.key,
-                     .level = level,
-                     .is_internal = options.is_internal},
-                    std::move(done));
+  const state::Command proposal = {.group = group,
+                                   .service = service_,
+                                   .session = {},
+                                   .body = body,
+                                   .timeout = options.timeout,
+                                   .key = options.key,
+                                   .level = level,
+                                   .is_internal = options.is_internal};
+  if (options.is_internal) {
+    proposer_.propose_despite_overload(proposal, std::move(done));
+  } else {
+    proposer_.propose(proposal, std::move(done));
+  }
   scratch_ = std::move(body);
 }
 

@@ -89,8 +89,11 @@ class MachineScript : public testing::Script, public Heard {
  private:
   static std::unique_ptr<Hosted> make() { return host<State>(); }
   Answer apply_bytes(const std::string& bytes) {
-    answer_.clear();
-    EXPECT_TRUE(machine_->apply(bytes, {now_, ++index_}, &answer_));
+    ++index_;
+    EXPECT_TRUE(apply_with_twin(*machine_, *make(), [&](Hosted& replica) {
+      answer_.clear();
+      return replica.apply(bytes, {now_, index_}, &answer_);
+    }));
     machine_->check_invariants();
     return read_answer<Answer>(answer_);
   }

@@ -10,7 +10,7 @@
 // asks again when the leader notifies it of a new entry.
 //
 //   add() --> attempt --> end_attempt(kEmpty) --> idle --> attempt --> end_attempt(kServed)
-//                                                  \--> deadline: expire()
+//                                                  \--> deadline: expire(), or a last attempt
 //
 // The owner must call poll() at next_poll(), so one timer for each node is enough. Everything runs
 // on the loop of the Proposer, which must outlive this object.

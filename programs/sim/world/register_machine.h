@@ -63,6 +63,7 @@ class RegisterMachine {
   void restore_begin() { table_.restore_begin(); }
   [[nodiscard]] Status restore_piece(std::string_view piece) { return table_.restore_piece(piece); }
   [[nodiscard]] Status restore_end() { return table_.restore_end(); }
+  [[nodiscard]] uint64_t steps() const { return table_.steps(); }
   [[nodiscard]] uint64_t digest() const { return table_.digest(); }
   void check_invariants() const { table_.check_invariants(); }
   [[nodiscard]] size_t memory_bytes() const { return table_.memory_bytes(); }

@@ -344,7 +344,9 @@ std::string index_line(const kv::IndexesResponse::Index& index) {
   return std::string(index.name) + " on " + std::string(index.path) +
          (index.unique ? ", unique: " : ": ") + word_for(index.stage) + ", " +
          std::to_string(index.entries) + " entries" +
-         (index.conflict.empty() ? "" : "; duplicate value in key " + std::string(index.conflict)) +
+         (index.conflict.empty()
+              ? ""
+              : "; duplicate or oversized value in key " + std::string(index.conflict)) +
          "\n";
 }
 

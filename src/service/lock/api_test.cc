@@ -319,6 +319,14 @@ TEST_F(LockApiTest, who_gives_up_is_not_called_and_leaves_the_queue) {
   EXPECT_EQ(usage().waits, 0u);
 }
 
+TEST_F(LockApiTest, the_wait_of_a_client_that_has_left_is_cancelled_despite_overload) {
+  (void)wait("a", a);
+  const uint64_t id = wait("b", b);
+  group.full_entries = 3;
+  api.give_up(id);
+  EXPECT_EQ(usage().waits, 0u);
+}
+
 TEST_F(LockApiTest, who_asks_again_takes_the_wait_over_and_the_earlier_call_is_told) {
   (void)wait("a", a);
   std::string first;

@@ -67,6 +67,10 @@ struct Lock {
   // True while the lock is in State::touched_, the list of locks whose waiters the current command
   // may have unblocked. The flag keeps it from being added twice.
   bool is_touched = false;
+  // The last of the shared waiters at the front of `queue` that a command has found to be blocked,
+  // and the number of that command (State::command_number_).
+  QueueKey scanned_through = {};
+  uint64_t scanned_in = 0;
   // For a semaphore, the last deadlock search that has listed all its holders (see Owner::seen_in).
   mutable uint64_t listed_in = 0;
 };
@@ -89,6 +93,7 @@ struct Wait {
   Stamp deadline = {};
   std::vector<WaitItem> items = {};  // empty once the wait has ended
   std::string cycle = {};            // describes the cycle if the state is kDeadlock
+  size_t blocked_item = 0;           // a hint: the item that could not be granted at the last check
   [[nodiscard]] bool is_waiting() const { return state == WaitState::kWaiting; }
   [[nodiscard]] QueueKey key() const { return {static_cast<uint8_t>(is_upgrade ? 0 : 1), place}; }
 };

@@ -305,8 +305,10 @@ TEST(lock_model, replicas_agree_also_through_snapshots_taken_under_change) {
       const std::string body = story.next();
       std::string answer;
       std::string other_answer;
+      const uint64_t offset = leader->steps() - follower->steps();
       leader->apply(body, {story.now(), Index(index)}, &answer);
       follower->apply(body, {story.now(), Index(index)}, &other_answer);
+      ASSERT_EQ(leader->steps() - follower->steps(), offset) << "seed " << seed;
       ASSERT_EQ(answer, other_answer) << "seed " << seed << " index " << index;
       ASSERT_EQ(leader->digest(), follower->digest()) << "seed " << seed << " index " << index;
       if (prng.bernoulli(1, 20)) {

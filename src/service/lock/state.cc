@@ -17,6 +17,8 @@ namespace {
 
 // The cost of storing or erasing the record of a hold or an owner, for the YieldCounter.
 constexpr uint64_t kRecordSteps = 16;
+// The cost of removing a waiter from one queue, and making it a holder.
+constexpr uint64_t kQueueSteps = 8;
 
 Status not_free() { return Status(Reason::kLockNotFree); }
 Status not_held() { return Status(Code::kNotFound, "this owner does not hold the lock"); }
@@ -59,9 +61,10 @@ bool is_free_for_new(const Lock& lock, const Acquire::Item& item) {
 
 Answer State::apply(const Command& command, const ApplyContext& context) {
   numbers_.last_token = std::max(numbers_.last_token, Token(context.token_floor));
+  ++command_number_;
   yields_.reset(context.yielder);
   Answer answer = std::visit([&](const auto& fields) { return run(fields, context); }, command);
-  grant_waiters(context.at);
+  grant_waiters(context);
   yields_.reset(nullptr);
   return answer;
 }
@@ -254,6 +257,7 @@ Answer State::begin_wait(Owner& owner, Wait wait, Duration lease) {
     const bool is_new = enqueue(owner, item);
     ASSERT(is_new);
   }
+  yields_.add(owner.held.size());
   const bool is_in_the_way =
       std::any_of(owner.held.begin(), owner.held.end(),
                   [](const auto& held) { return !held.second->queue.empty(); });
@@ -287,6 +291,9 @@ Answer State::ask_again(Owner& owner, Duration wait, Duration lease, Stamp at) {
   remove_due(DueKind::kWait, owner, owner.wait.deadline);
   owner.wait.ticket = Ticket(++numbers_.last_number);
   owner.wait.deadline = at + wait;
+  for (const WaitItem& item : owner.wait.items) {  // the cost of ahead_of()
+    yields_.add(std::min(item.lock->queue.size(), limits::kLockShownMax) / 4);
+  }
   if (owner.is_transient) {
     begin_lease(owner, at);  // the lease was extended to outlast the old deadline; reset it
   }
@@ -441,6 +448,7 @@ Answer State::run(const Break& command, const ApplyContext& context) {
       if (command.owner.empty() || held.owner->name == command.owner) {
         holders.push_back(held.owner);
       }
+      yields_.add(1);
     }
   }
   for (Owner* const owner : holders) {
@@ -590,15 +598,13 @@ void State::dequeue(Owner& owner) {
 
 void State::note_waiting(Owner& owner) {
   waiting_.emplace(owner.wait.ticket, &owner);
-  waiting_names_.emplace(owner.name, &owner);
+  waiting_names_.emplace(std::pair(owner.name, owner.domain), &owner);
 }
 
 void State::note_ended(const Owner& owner) {
   constexpr size_t kEndedKept = 1'024;
   waiting_.erase(owner.wait.ticket);
-  const auto [begin, end] = waiting_names_.equal_range(owner.name);
-  waiting_names_.erase(
-      std::find_if(begin, end, [&](const auto& entry) { return entry.second == &owner; }));
+  waiting_names_.erase({owner.name, owner.domain});
   ++wake_count_;
   ended_.push_back(owner.wait.ticket);
   if (ended_.size() > kEndedKept) {
@@ -649,6 +655,18 @@ bool State::is_served(const Owner& owner, const WaitItem& item) {
   return false;
 }
 
+// Begins with the item that blocked the owner last time, which usually still does.
+bool State::are_all_served(Owner& owner) {
+  Wait& wait = owner.wait;
+  for (size_t left = wait.items.size(); left > 0; --left) {
+    if (!is_served(owner, wait.items[wait.blocked_item])) {
+      return false;
+    }
+    wait.blocked_item = (wait.blocked_item + 1) % wait.items.size();
+  }
+  return true;
+}
+
 void State::grant_wait(Owner& owner, Stamp at) {
   const std::vector<WaitItem> items = owner.wait.items;
   const bool is_upgrade = owner.wait.is_upgrade;
@@ -677,11 +695,11 @@ void State::touch(Lock& lock) {
 // Grants the waits that the current command has unblocked. touched_ lists the locks to check. It
 // can grow during the loop: an owner may wait for several locks, and a grant removes it from all
 // their queues.
-void State::grant_waiters(Stamp at) {
+void State::grant_waiters(const ApplyContext& context) {
   for (size_t next = 0; next < touched_.size(); ++next) {
     Lock& lock = *touched_[next];
     lock.is_touched = false;
-    grant_waiters(lock, at);
+    grant_waiters(lock, context);
     if (!lock.is_touched) {
       drop_if_unused(lock);
     }
@@ -690,27 +708,30 @@ void State::grant_waiters(Stamp at) {
   touched_.clear();
 }
 
-void State::grant_waiters(Lock& lock, Stamp at) {
-  auto place = lock.queue.begin();
+// A chain of grants can touch the same lock thousands of times. So a scan resumes after the shared
+// waiters that this command has already found blocked: only a change of another lock can unblock
+// them, and the scan of that lock then reaches them. Format level 0 scans them again, which can
+// result in another order of the grants.
+void State::grant_waiters(Lock& lock, const ApplyContext& context) {
+  const bool resumes = lock.scanned_in == command_number_ && context.level > 0;
+  auto place = resumes ? lock.queue.upper_bound(lock.scanned_through) : lock.queue.begin();
   while (place != lock.queue.end()) {
-    Owner& owner = *place->second.owner;
-    const bool is_shared = place->second.mode == Mode::kShared;
-    ++place;  // advance first: ending the wait erases the entry
-    yields_.add(kRecordSteps * owner.wait.items.size());
-    if (owner.wait.deadline <= at) {
-      end_wait(owner, WaitState::kTimedOut, at);
-      continue;
-    }
-    const bool is_granted =
-        std::all_of(owner.wait.items.begin(), owner.wait.items.end(),
-                    [&](const WaitItem& item) { return is_served(owner, item); });
-    if (is_granted) {
-      grant_wait(owner, at);
-    } else if (!is_shared) {
-      // A waiting request for an exclusive lock or for permits blocks all requests behind it, so
-      // stop here. After a waiting shared request the loop continues: that request may just be
-      // waiting for another lock, and does not conflict with later shared requests.
-      return;
+    const auto [key, queued] = *place++;  // advance first: ending the wait erases the entry
+    Owner& owner = *queued.owner;
+    yields_.add(2);
+    if (owner.wait.deadline <= context.at) {
+      yields_.add(kQueueSteps * owner.wait.items.size());
+      end_wait(owner, WaitState::kTimedOut, context.at);
+    } else if (are_all_served(owner)) {
+      yields_.add(kQueueSteps * owner.wait.items.size());
+      grant_wait(owner, context.at);
+    } else if (queued.mode == Mode::kShared) {
+      // This request may just be waiting for another lock, and does not conflict with later shared
+      // requests.
+      lock.scanned_through = key;
+      lock.scanned_in = command_number_;
+    } else {
+      return;  // a request for an exclusive lock or for permits blocks all requests behind it
     }
   }
 }
@@ -1197,8 +1218,8 @@ Answer State::answer(const Edges& query) const {
   Graph graph;
   size_t edges = 0;
   for (const std::string_view name : query.owners) {
-    const auto [begin, end] = waiting_names_.equal_range(name);
-    for (auto at = begin; at != end; ++at) {
+    for (auto at = waiting_names_.lower_bound({name, DomainId()});
+         at != waiting_names_.end() && at->first.first == name; ++at) {
       // Thousands of waits may list the same holders, so check their number before building a list.
       const bool may_fit =
           edges + WaitGraph::semaphore_holders_of(*at->second) < limits::kLockGraphEdgesMax;

@@ -101,6 +101,7 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   [[nodiscard]] uint64_t digest() const;
   void check_invariants() const;
   [[nodiscard]] uint64_t work() const { return table_.work(); }
+  [[nodiscard]] uint64_t steps() const { return table_.steps() + yields_.total(); }
   [[nodiscard]] size_t memory_bytes() const;
 
  private:
@@ -178,11 +179,12 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   void note_ended(const Owner& owner);
   void end_wait(Owner& owner, WaitState state, Stamp at);
   [[nodiscard]] static bool is_served(const Owner& owner, const WaitItem& item);
+  [[nodiscard]] static bool are_all_served(Owner& owner);
   void grant_wait(Owner& owner, Stamp at);
   void touch(Lock& lock);
   void drop_if_unused(const Lock& lock);
-  void grant_waiters(Stamp at);
-  void grant_waiters(Lock& lock, Stamp at);
+  void grant_waiters(const ApplyContext& context);
+  void grant_waiters(Lock& lock, const ApplyContext& context);
 
   // The steps of an acquire.
   [[nodiscard]] bool is_granted_since(const Acquire& command, const Owner& owner) const;
@@ -222,7 +224,7 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   // because one release can turn all these entries into holds.
   size_t queued_ = 0;
   std::map<Ticket, Owner*> waiting_;
-  std::multimap<std::string_view, Owner*> waiting_names_;  // waiting owners by name, across domains
+  std::map<std::pair<std::string_view, DomainId>, Owner*> waiting_names_;  // the same, by name
   uint64_t wake_count_ = 0;
   std::string last_deadlock_;
   HoldTimes hold_times_;
@@ -231,7 +233,8 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   // While an Acquire is applied, this has one pointer for each requested lock. The pointer is null
   // if the lock does not exist yet.
   std::vector<Lock*> asked_;
-  std::string record_;  // scratch buffer for encoding
+  std::string record_;           // scratch buffer for encoding
+  uint64_t command_number_ = 0;  // counts the commands that this process has applied
   mutable state::YieldCounter yields_;
   mutable WaitGraph graph_{yields_};
 };

@@ -256,7 +256,9 @@ class QueueScript final : public MachineScript<State> {
 };
 
 TEST(queue_state, transcripts) {
-  testing::check_transcripts(QUORATE_TESTDATA, [] { return std::make_unique<QueueScript>(); });
+  state::expect_steps(5'130, [] {
+    testing::check_transcripts(QUORATE_TESTDATA, [] { return std::make_unique<QueueScript>(); });
+  });
 }
 
 TEST(queue_state, an_unused_machine_adds_nothing_to_the_digest_of_its_group) {

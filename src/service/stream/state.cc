@@ -323,9 +323,7 @@ Answer State::run(const Remove& command, const ApplyContext&) {
   if (is_active(job.course.state)) {
     return Status(Code::kPreconditionFailed, "the job has not ended; cancel it first");
   }
-  for (const std::string_view place : needed_places(address)) {
-    RETURN_IF_ERROR(check_unused(address, place));
-  }
+  RETURN_IF_ERROR(check_unused(address, needed_places(address)));
   const std::string savepoints = savepoints_of(address);
   for (Table::Cursor at = table_.at_or_after(savepoints);
        at.valid() && at.key().starts_with(savepoints); at = table_.at_or_after(savepoints)) {
@@ -350,7 +348,9 @@ Answer State::run(const Savepoint& command, const ApplyContext& context) {
     if (!savepoint.has_value()) {
       return Status(Code::kNotFound, "there is no such savepoint");
     }
-    RETURN_IF_ERROR(check_unused(address, parsed<Checkpoint>(*savepoint).place));
+    if (const std::string_view place = parsed<Checkpoint>(*savepoint).place; !place.empty()) {
+      RETURN_IF_ERROR(check_unused(address, {place}));
+    }
     table_.erase(key);
     return Saved{command.drop};
   }
@@ -674,16 +674,17 @@ std::vector<std::string_view> State::needed_places(const Address& job) const {
   return places;
 }
 
-// Fails if another job still needs the state file `place` of the job `owner`. If job B was started
+// Fails if another job still needs one of these state files of `owner`. If job B was started
 // from the state of job A, B refers to A's state file. B needs that file until it completes a
 // checkpoint of its own. A savepoint of B that was taken before that checkpoint needs the file too.
-Status State::check_unused(const Address& owner, std::string_view place) const {
+Status State::check_unused(const Address& owner,
+                           const std::vector<std::string_view>& places) const {
   for (const Kind kind : {Kind::kCheckpoint, Kind::kSavepoint}) {
     const std::string prefix = key_of(kind, {owner.pool, {}});
     for (Table::Cursor at = table_.at_or_after(prefix);
-         !place.empty() && at.valid() && at.key().starts_with(prefix); at.next()) {
+         !places.empty() && at.valid() && at.key().starts_with(prefix); at.next()) {
       const Checkpoint other = parsed<Checkpoint>(at.record());
-      if (other.owner != owner.name || other.place != place) {
+      if (other.owner != owner.name || std::ranges::count(places, other.place) == 0) {
         continue;
       }
       KeyParts parts;

@@ -76,6 +76,7 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   [[nodiscard]] uint64_t digest() const { return table_.digest(); }
   void check_invariants() const;
   [[nodiscard]] uint64_t work() const { return table_.work(); }
+  [[nodiscard]] uint64_t steps() const { return table_.steps(); }
   [[nodiscard]] size_t memory_bytes() const;
 
  private:
@@ -118,9 +119,10 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   [[nodiscard]] Status begin_with(const Submit& command, const Address& job, JobRecord& record);
   [[nodiscard]] std::vector<std::string_view> needed_places(const Address& job) const;
   void save_report(const Address& job, const Complete& command, Stamp at);
-  // A job that starts from the state of another job shares that job's state file. Fails if the file
-  // `place` of the job `owner` is still needed in this way, and so must not be deleted.
-  [[nodiscard]] Status check_unused(const Address& owner, std::string_view place) const;
+  // A job that starts from the state of another job shares that job's state file. Fails if one of
+  // the files `places` of the job `owner` is still needed in this way, and so must not be deleted.
+  [[nodiscard]] Status check_unused(const Address& owner,
+                                    const std::vector<std::string_view>& places) const;
   // Puts the job at the back of the queue once `pause` has passed.
   static void wait_again(JobRecord& job, const ApplyContext& context, Duration pause);
   // Puts the job at the front of its pool's queue.

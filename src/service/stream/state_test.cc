@@ -201,7 +201,9 @@ class StreamScript final : public MachineScript<State> {
 };
 
 TEST(stream_state, transcripts) {
-  testing::check_transcripts(QUORATE_TESTDATA, [] { return std::make_unique<StreamScript>(); });
+  state::expect_steps(7'051, [] {
+    testing::check_transcripts(QUORATE_TESTDATA, [] { return std::make_unique<StreamScript>(); });
+  });
 }
 
 TEST(stream_state, an_unused_machine_adds_nothing_to_the_digest_of_its_group) {

@@ -129,6 +129,7 @@ void Run::charge(const Submit::Task& task, Duration worked, Duration before) {
 void Run::occupy(TaskNumber task, const Try& attempt, const Shape& shape) {
   Worker& worker = pool->workers.find(attempt.worker)->second;
   Batch& batch = worker.batches[{number, attempt.token}];
+  ++worker.task_count;
   if (batch.shape == nullptr) {
     batch.shape = &shape;
     batch.lease = attempt.lease;
@@ -142,6 +143,7 @@ void Run::occupy(TaskNumber task, const Try& attempt, const Shape& shape) {
 void Run::vacate(TaskNumber task, const Try& attempt) {
   Worker& worker = pool->workers.find(attempt.worker)->second;
   const auto batch = worker.batches.find({number, attempt.token});
+  --worker.task_count;
   batch->second.tasks.erase(task);
   if (!batch->second.tasks.empty()) {
     return;
@@ -480,6 +482,7 @@ void Book::check_invariants() const {
   ASSERT(touched_runs_.empty() && touched_workers_.empty() && !totals_touched_);
   for (const auto& [pool_name, pool] : pools_) {
     for (const auto& [name, worker] : pool.workers) {
+      ASSERT(worker.running() == worker.attempts().size());
       ASSERT(worker.batches.size() <= 1 || !worker.batches.begin()->second.shape->needs.alone);
     }
   }

@@ -194,6 +194,7 @@ struct Worker {
   uint64_t memory_used = 0;
   // Units in use of each named resource, such as "gpu". Unused resources have no entry.
   std::map<std::string, uint64_t, std::less<>> slots_used = {};
+  uint64_t task_count = 0;  // the tasks of all batches
   bool is_touched = false;
   mutable uint64_t idle_at = 0;  // value of Pool::changes when a search last found nothing
 
@@ -221,13 +222,7 @@ struct Worker {
   [[nodiscard]] Room room() const { return {~cpu_free(), name}; }
   // attempts() and running() include cancelled attempts whose processes have not exited yet.
   [[nodiscard]] std::vector<Attempt> attempts() const;
-  [[nodiscard]] uint64_t running() const {
-    uint64_t count = 0;
-    for (const auto& [key, batch] : batches) {
-      count += batch.tasks.size();
-    }
-    return count;
-  }
+  [[nodiscard]] uint64_t running() const { return task_count; }
 };
 
 // The sort key that decides which run of a pool gets the next free worker. Runs are ordered by

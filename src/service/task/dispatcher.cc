@@ -11,14 +11,11 @@
 namespace quorate::service::task {
 
 void Dispatcher::begin(const ApplyContext& context) {
-  if (std::exchange(entry_, context.index) != context.index) {
-    search_steps_ = 0;
-  }
+  search_steps_ = 0;
   // At format level 0, other replicas may run a release without these limits.
   const bool is_limited = context.level > 0;
-  hard_limit_ = is_limited ? limits::kTaskEntrySearchStepsMax : UINT64_MAX;
-  soft_limit_ =
-      is_limited ? std::min(search_steps_ + limits::kTaskSearchStepsMax, hard_limit_) : UINT64_MAX;
+  soft_limit_ = is_limited ? limits::kTaskSearchStepsMax : UINT64_MAX;
+  hard_limit_ = is_limited ? limits::kTaskSearchStepsHardMax : UINT64_MAX;
 }
 
 // Registers a worker. If the name is already registered, the new process inherits the task attempts
@@ -82,7 +79,7 @@ Result<NewLeases> Dispatcher::lease_tasks(const Take& command, const ApplyContex
   std::set<RunNumber> runs;
   size_t bytes = 0;
   for (uint64_t seen = 0; given.size() < command.limit && bytes < limits::kScanBytesMax &&
-                          seen < limits::kTaskShapesSeenMax && search_steps_ < soft_limit_;
+                          seen < limits::kTaskShapesSeenMax && may_search();
        seen += pool.shapes.size()) {
     const std::optional<Choice> choice = choose(book_, *worker, search_steps_, hard_limit_);
     if (!choice.has_value()) {
@@ -105,7 +102,13 @@ std::vector<Attempt> Dispatcher::lease_batch(const Choice& choice, Worker& worke
   const Sequence token = run.next_sequence(context);
   ++worker.record->leases;
   std::vector<Attempt> given;
-  for (const TaskNumber task : batch_of(book_, choice, max)) {
+  // Nothing may yield between the two readings, because a snapshot also adds to the table's steps.
+  const uint64_t before = table_.steps();
+  const std::vector<TaskNumber> batch = batch_of(book_, choice, max);
+  const uint64_t steps = table_.steps() - before;
+  search_steps_ += steps + batch.size() * Tasks::kChangeSteps;
+  book_.yields().add(steps);
+  for (const TaskNumber task : batch) {
     tasks_.lease(run, task, worker, token, context);
     given.push_back({run.number, task, token});
   }
@@ -128,25 +131,30 @@ void Dispatcher::push(std::string_view pool_name, const ApplyContext& context) {
   const bool has_light = std::any_of(pool.shapes.begin(), pool.shapes.end(), [](const auto& each) {
     return each.second.waiting > 0 && each.second.needs.cpu == 0;
   });
+  book_.yields().add(pool.shapes.size() / 4);
   uint64_t left = limits::kTaskPushMax;
   uint64_t seen = 0;
   for (auto at = pool.rooms.begin();
        at != pool.rooms.end() && left > 0 && seen < limits::kTaskShapesSeenMax &&
-       !pool.order.empty() && search_steps_ < soft_limit_;
+       !pool.order.empty() && may_search();
        seen += pool.shapes.size()) {
+    book_.yields().add(4);
     const Room room = *at;
     Worker& worker = *book_.find_worker(pool_name, room.worker);
     if (worker.cpu_free() == 0 && !has_light) {
       return;  // the workers are sorted, so the rest have no free processor either
     }
-    const std::optional<Choice> choice = worker.batches.size() < limits::kTaskHeldMax
-                                             ? choose(book_, worker, search_steps_, hard_limit_)
-                                             : std::nullopt;
+    // Format level 0 limits the number of batches instead of the number of tasks.
+    const uint64_t held = context.level > 0 ? worker.running() : 0;
+    const std::optional<Choice> choice =
+        std::max<uint64_t>(held, worker.batches.size()) < limits::kTaskHeldMax
+            ? choose(book_, worker, search_steps_, hard_limit_)
+            : std::nullopt;
     if (!choice.has_value()) {
       ++at;
       continue;
     }
-    (void)lease_batch(*choice, worker, limits::kTaskHeldMax, context);
+    (void)lease_batch(*choice, worker, limits::kTaskHeldMax - held, context);
     --left;
     at = pool.rooms.lower_bound(room);  // the lease has changed this worker's position in `rooms`
   }

@@ -35,6 +35,8 @@ class Dispatcher {
 
   // Must be called before each command, to renew its budget (limits::kTaskSearchStepsMax).
   void begin(const ApplyContext& context);
+  // Returns true if the current command may begin another search for a task.
+  [[nodiscard]] bool may_search() const { return search_steps_ < soft_limit_; }
   Answer run(const Register& command, const ApplyContext& context);
   Answer run(const Return& command, const ApplyContext& context);
   Answer run(const Report& command, const ApplyContext& context);
@@ -76,8 +78,7 @@ class Dispatcher {
   Tasks& tasks_;
   Runs& runs_;
   LostWorkers lost_workers_;
-  Index entry_;                // the log entry that is being applied
-  uint64_t search_steps_ = 0;  // of all commands of that entry
+  uint64_t search_steps_ = 0;  // of the current command
   // The current command begins no search once search_steps_ has reached the first limit, and cuts a
   // search short at the second.
   uint64_t soft_limit_ = UINT64_MAX;

@@ -49,6 +49,17 @@ TEST_F(TaskDispatcher, a_push_goes_to_the_worker_with_the_most_free_processors) 
   EXPECT_EQ(worker.running(), 1u);
 }
 
+TEST_F(TaskDispatcher, a_worker_gets_no_more_pushed_tasks_than_it_can_list) {
+  lease_tasks({.worker = "w", .push = true});
+  for (size_t count = 0; count < limits::kTaskHeldMax + 500; ++count) {
+    Submit::Task task = {.family = "f", .cpu = 0};
+    task.expected = Duration::millis(1);
+    add(run, task);
+  }
+  dispatcher.push(kDefaultPool, next());
+  EXPECT_EQ(worker.running(), limits::kTaskHeldMax);
+}
+
 // The worker "large" needs a long search to find that none of the waiting tasks fits it.
 class TaskSearch : public TaskDispatcher {
  protected:
@@ -74,17 +85,12 @@ TEST_F(TaskSearch, a_long_search_is_left_to_one_take) {
   EXPECT_TRUE(may_have_work(book, large));
 }
 
-TEST_F(TaskSearch, the_commands_of_an_entry_share_a_limit_from_level_1_on) {
+TEST_F(TaskSearch, earlier_searches_count_for_the_entry_but_hide_no_task) {
   add(run, {.cpu = 2});
-  for (const int level : {0, 1}) {
-    context.level = static_cast<uint8_t>(level);
-    for (int count = 0; count < 20; ++count) {
-      EXPECT_EQ(take_in_same_entry("large"), 0u);
-    }
-    EXPECT_EQ(take_in_same_entry("w"), level == 0 ? 1u : 0u);
-    next();
+  for (int count = 0; count < 20; ++count) {
+    EXPECT_EQ(take_in_same_entry("large"), 0u);
   }
-  EXPECT_TRUE(may_have_work(book, worker));
+  EXPECT_GT(book.yields().total(), kEntryOwnStepsMax);
   EXPECT_EQ(take_in_same_entry("w"), 1u);
 }
 

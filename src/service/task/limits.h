@@ -71,10 +71,10 @@ inline constexpr uint64_t kTaskShapesSeenMax = 20'000;
 // The same for the steps of the scheduler's searches, which grow with the number of runs that a
 // worker cannot serve. The limit is worth a few tenths of a second.
 inline constexpr uint64_t kTaskSearchStepsMax = 2'000'000;
-// The maximum search steps of all commands of a log entry together. That is enough to compare the
-// largest requirements with the largest worker twice, so the first command of an entry makes
-// progress.
-inline constexpr uint64_t kTaskEntrySearchStepsMax = 8'000'000;
+// A search that has begun may continue up to this limit. That is enough to compare the largest
+// requirements with the largest worker twice, so the first search of a command finds a task if any
+// fits.
+inline constexpr uint64_t kTaskSearchStepsHardMax = 8'000'000;
 // A failed task is retried on another worker if possible. This is the maximum number of workers
 // that are examined to find one.
 inline constexpr size_t kTaskOthersSeenMax = 256;

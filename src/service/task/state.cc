@@ -53,7 +53,9 @@ Answer State::run(const RunDue& command, const ApplyContext& context) {
   const Stamp through = std::min(command.through, context.at);
   const RenewedLeases renewed(command.heard);
   Ran ran;
-  for (; ran.count < command.limit && runs_.has_steps() && due_.next() <= through; ++ran.count) {
+  for (; ran.count < command.limit && runs_.has_steps() && dispatcher_.may_search() &&
+         due_.next() <= through;
+       ++ran.count) {
     dispatcher_.push(run_first_due(renewed, context), context);
   }
   return ran;

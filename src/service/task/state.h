@@ -81,6 +81,7 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   [[nodiscard]] uint64_t digest() const { return table_.digest(); }
   void check_invariants() const;
   [[nodiscard]] uint64_t work() const { return table_.work(); }
+  [[nodiscard]] uint64_t steps() const { return table_.steps() + book_.yields().total(); }
   [[nodiscard]] size_t memory_bytes() const;
 
  private:

@@ -466,7 +466,9 @@ class TaskScript final : public MachineScript<State> {
 };
 
 TEST(task_state, transcripts) {
-  testing::check_transcripts(QUORATE_TESTDATA, [] { return std::make_unique<TaskScript>(); });
+  state::expect_steps(41'887, [] {
+    testing::check_transcripts(QUORATE_TESTDATA, [] { return std::make_unique<TaskScript>(); });
+  });
 }
 
 TEST(task_state, an_unused_machine_adds_nothing_to_the_digest_of_its_group) {

@@ -130,10 +130,10 @@ void Tasks::leave(Run& run, const Task& task) {
 }
 
 // Queues the task for a worker, or blocks it until its dependencies have ended. The dependencies of
-// a task that has run before are not checked again.
+// a task that has been leased before are not checked again.
 void Tasks::wait_or_block(Run& run, const Task& task, Shape& shape) {
   std::map<TaskNumber, bool> others;  // the dependencies; true if the dependency must succeed
-  if (task.course.tries == 0 && !MUTANT(task_forgets_the_order)) {
+  if (task.course.changed.none() && !MUTANT(task_forgets_the_order)) {
     for (const TaskNumber other : task.spec.after) {
       others[other] = false;
     }
@@ -197,6 +197,8 @@ void Tasks::release_followers(Run& run, TaskNumber ended, bool is_success) {
 // Moves the task to the state `next`. Invalidates the views in `task` and `next`.
 void Tasks::change(Run& run, const Task& task, const Course& next) {
   Shape& shape = run.pool->shape_of(task.spec);
+  const size_t dependencies = task.spec.after.size() + task.spec.after_success.size();
+  book_.yields().add(kChangeSteps + (shape.key.size() + dependencies) / 8);
   ++shape.tasks;  // keeps the shape alive between leave() and enter()
   leave(run, task);
   enter(run, {task.number, task.spec, next});

@@ -24,6 +24,9 @@ namespace quorate::service::task {
 
 class Tasks {
  public:
+  // The cost of moving a small task to another state, besides its records (see Hosted::steps()).
+  static constexpr uint64_t kChangeSteps = 24;
+
   Tasks(Table& table, Due& due, Book& book, Suites& suites)
       : table_(table), due_(due), book_(book), suites_(suites) {}
 

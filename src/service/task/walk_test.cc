@@ -11,6 +11,7 @@
 
 #include "base/prng.h"
 #include "service/task/state.h"
+#include "state/restart_test.h"
 
 namespace quorate::service::task {
 namespace {
@@ -56,7 +57,12 @@ class Fleet {
   };
 
   std::string_view run() { return kRuns[prng_.below(std::size(kRuns))]; }
-  Answer apply(const Command& command) { return state_.apply(command, {now_, ++index_}); }
+  Answer apply(const Command& command) {
+    const ApplyContext context = {now_, ++index_};
+    State twin;
+    return apply_with_twin(state_, twin,
+                           [&](State& replica) { return replica.apply(command, context); });
+  }
 
   // A task's name encodes the resources that it uses.
   void submit() {
