@@ -2,6 +2,7 @@
 """Requests that are cheap by themselves, but meet the state that thousands of other requests have
 built up. Each scenario once took time or memory in proportion to the product of two large numbers.
 test/redis/test_redis_attacks.py has the same for single Redis commands."""
+import collections
 import concurrent.futures
 import contextlib
 import http.client
@@ -43,6 +44,20 @@ class Api:
         return self.call("POST", "locks:acquire", status, owner=owner, locks=locks, lease="1h",
                          wait="1h", background=True)
 
+    def at_once(self, count, path, **body):
+        """Sends the request on many connections, so that the commands share a log entry. A "#" in
+        the body becomes the connection's number. Counts the errors or reasons of the responses."""
+        with contextlib.ExitStack() as stack:
+            links = [stack.enter_context(contextlib.closing(Api(self.node).link))
+                     for _ in range(count)]
+            for number, link in enumerate(links):
+                text = json.dumps(body).replace("#", str(number)).encode()
+                link.request("POST", f"/v1/{path}", text[:-1], {"Content-Length": len(text)})
+            for link in links:
+                link.send(b"}")
+            errors = [json.load(link.getresponse()).get("error", {}) for link in links]
+        return collections.Counter(each.get("reason", each.get("code")) for each in errors)
+
 
 def shared(name):
     return {"name": name, "mode": "shared"}
@@ -70,6 +85,44 @@ def a_deadlock_check_behind_the_waiters_of_semaphores(api):
     api.acquire("other", exclusive("z"))
     yield
     assert not api.acquire("attacker", semaphores[0])["granted"]
+
+
+@scenario
+def hundreds_of_long_deadlock_checks_at_once(api):
+    api.acquire("attacker", exclusive("z"))
+    semaphores = crowd_semaphores(api, 2_000)
+    api.acquire("other", exclusive("z"), *semaphores[:63])
+    yield
+    assert api.at_once(500, "locks:acquire", owner="attacker", locks=semaphores[:1],
+                       wait="1h").keys() == {"deadlock", "overloaded"}
+
+
+@scenario
+def a_chain_of_grants_past_thousands_of_blocked_waiters(api):
+    def link(number, permits=1):
+        return {"name": f"link{number}", "permits": permits, "limit": 2}
+
+    crowded = [shared(f"c{number}") for number in range(62)]
+    api.acquire("holder", link(0, 2))
+    api.acquire("blocker", exclusive("taken"))
+    for number in range(2_000):
+        api.acquire(f"blocked{number}", *crowded, exclusive("taken"))
+    for number in range(4_000):
+        api.acquire(f"o{number}", link(number), link(number + 1), *crowded * (number % 2))
+    yield
+    api.call("DELETE", "lock-owners/holder")
+    assert api.call("GET", "locks:stats")["waits"] == 2_000
+
+
+@scenario
+def thousands_of_producers_on_a_queue_that_cannot_evict(api):
+    api.call("PUT", "queues/q", messages_max=10_000, drops_oldest=True)
+    for _ in range(10):
+        api.call("POST", "queues/q/produce", messages=[{"body": "m"}] * 1_000)
+        api.call("POST", "queues/q/consume", limit=1_000, lease="1h")
+    yield
+    assert api.at_once(8_000, "queues/q/produce", messages=[{"body": "m"}]).keys() == {
+        "resource_exhausted", "overloaded"}
 
 
 @scenario
@@ -248,6 +301,63 @@ def the_largest_document_under_all_unique_indexes(api):
     client.set("key", document)
     yield
     client.set("key", document)
+
+
+@scenario
+def thousands_of_expired_keys_with_the_same_unique_value(api):
+    for number in range(16):
+        api.call("POST", "kv:create_index", index=f"i{number}", field="f", unique=True)
+    yield
+    assert api.at_once(6_000, "kv:put_many", items=[
+        {"key": "k#", "value": '{"f":1}', "expires_at_ms": 1}]).keys() == {None, "overloaded"}
+
+
+@scenario
+def a_write_that_meets_hundreds_of_large_expired_documents(api):
+    api.call("PUT", "keyspaces/default", keys_max=10_000)
+    api.call("POST", "kv:create_index", index="i", field="f")
+    client, deadline = redis.Redis(port=api.node.resp), time.time() + 20
+    for number in range(400):
+        client.set(number, "[" + "0," * 500_000 + "0]", pxat=int(deadline * 1_000))
+    time.sleep(max(0, deadline - time.time() - 0.2))
+    yield
+    while time.time() < deadline + 1:
+        client.set("key", "value")
+
+
+@scenario
+def deleting_long_keys_from_all_indexes(api):
+    for number in range(16):
+        api.call("POST", "kv:create_index", index=f"i{number}", field="f")
+    for first in range(0, 8_000, 100):
+        api.call("POST", "kv:put_many", items=[
+            {"key": f"{first + more:04000}", "value": '{"f":1}'} for more in range(100)])
+    yield
+    assert redis.Redis(port=api.node.resp).flushall()
+
+
+@scenario
+def removing_a_worker_to_which_many_short_tasks_were_pushed(api):
+    api.call("PUT", "workers/w", cpu=1, lease="1h")
+    api.call("POST", "workers/w/take", push=True, limit=0)
+    for _ in range(300):
+        api.call("POST", "runs/r/tasks",
+                 tasks=[{"name": "t", "family": "f", "cpu": 0, "expected": "1ms"}] * 1_000)
+    yield
+    api.call("DELETE", "workers/w")
+
+
+@scenario
+def returning_tasks_with_many_dependencies(api):
+    first = list(range(1, 1_001))
+    api.call("POST", "runs/r/tasks", tasks=[{"name": "t"}] * 1_000)
+    api.call("POST", "runs/r/cancel", tasks=first)
+    for _ in range(40):
+        api.call("POST", "runs/r/tasks", tasks=[{"name": "t", "cpu": 0, "after": first}] * 100)
+    api.call("PUT", "workers/w", cpu=1, lease="1h")
+    assert len(api.call("POST", "workers/w/take", limit=4_000)["tasks"]) == 4_000
+    yield
+    api.call("POST", "workers/w/take", limit=0)
 
 
 @scenario
