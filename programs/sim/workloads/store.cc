@@ -229,7 +229,7 @@ void Store::put(Client& client, kv::Api& api) {
           .keyspace = keyspace_of(client.group), .key = key, .value = text, .lifetime = lifetime},
       {.timeout = cluster_.plan().attempt},
       [this, &client, operation = client.operation, node = client.node, key, text, value, lasts](
-          const Result<kv::Written>& written, const state::Origin&) {
+          const Result<kv::Written>& written, const state::Origin& origin) {
         if (!hears(client, operation, node, written.status())) {
           return;
         }
@@ -244,7 +244,7 @@ void Store::put(Client& client, kv::Api& api) {
         } else if (written.status().code() == Code::kAlreadyExists) {
           world_.count("store_not_unique");
           group.refusals.push_back(
-              {client.floor, world_.now(), key, value.owner.value_or(kStoreOwners)});
+              {client.floor, origin.index, key, value.owner.value_or(kStoreOwners)});
         } else if (written.status().code() == Code::kQuotaExceeded) {
           world_.count("store_quota");
         }
@@ -512,7 +512,7 @@ void Store::after_event(NodeId id) {
     const state::LocalRead here = node->read_here(
         group, state::ServiceId::kKv, {.consistency = state::Consistency::kEventual, .bound = {}});
     if (const kv::State* const state = state::typed<kv::State>(here.machine)) {
-      judge_.learn(group, *state, world_.now());
+      judge_.learn(group, *state, replica->applied(), world_.now());
     }
   }
 }

@@ -27,8 +27,9 @@ std::string at(uint64_t revision) { return " at revision " + std::to_string(revi
 
 }  // namespace
 
-void StoreJudge::learn(GroupId group, const kv::State& state, Instant now) {
+void StoreJudge::learn(GroupId group, const kv::State& state, Index applied, Instant now) {
   Truth& truth = truths_[group];
+  truth.revisions.emplace(applied, state.revision().value());
   const Revision known(truth.events.size());
   if (truth.gap || state.revision() <= known) {
     return;
@@ -242,11 +243,10 @@ std::string StoreJudge::judge(const Case& it, const Got& got) {
 }
 
 std::string StoreJudge::judge(const Case& it, const Refusal& refusal) {
-  const auto& events = it.truth.events;
-  const uint64_t last = static_cast<uint64_t>(
-      std::upper_bound(events.begin(), events.end(), refusal.answered,
-                       [](Instant when, const Event& event) { return when < event.seen; }) -
-      events.begin());
+  // The time of the response is no bound: if a later command of the entry yields, the response is
+  // sent before learn() sees the entry's changes.
+  const auto seen = it.truth.revisions.lower_bound(refusal.entry);
+  const uint64_t last = seen == it.truth.revisions.end() ? it.truth.events.size() : seen->second;
   const auto held = it.tenures.find(refusal.owner);
   if (held != it.tenures.end()) {
     for (const Tenure& tenure : held->second) {

@@ -74,7 +74,7 @@ class StoreJudge {
   };
   struct Refusal {  // a write that was rejected by the unique index
     uint64_t floor = 0;
-    Instant answered;
+    Index entry;  // the log entry that contained the write
     std::string key;
     uint64_t owner = 0;
   };
@@ -104,7 +104,7 @@ class StoreJudge {
   void made(const std::string& text, const StoreValue& value) { made_[text] = value; }
   // Copies any new changes from the replica's change history. These copies are the ground truth
   // against which all responses are checked.
-  void learn(GroupId group, const kv::State& state, Instant now);
+  void learn(GroupId group, const kv::State& state, Index applied, Instant now);
   // Returns the newest revision that some replica is known to have applied.
   [[nodiscard]] uint64_t known(GroupId group) const;
   [[nodiscard]] Group& of(GroupId group) { return groups_[group]; }
@@ -125,7 +125,8 @@ class StoreJudge {
     Instant seen;
   };
   struct Truth {
-    std::vector<Event> events;  // events[i] has revision i + 1
+    std::map<Index, uint64_t> revisions;  // the revision that was first seen at each applied index
+    std::vector<Event> events;            // events[i] has revision i + 1
     bool gap = false;
   };
   struct Live {
