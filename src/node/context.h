@@ -51,6 +51,8 @@ struct Counters {
   uint64_t snapshots_taken = 0;
   // Total time for which writes were delayed because snapshots could not keep up with the log.
   uint64_t throttled_micros = 0;
+  uint64_t flow_control_pauses = 0;  // see flow_control.h
+  NodeId slow_follower;              // the cause of the latest of those pauses
   uint64_t snapshots_sent = 0;
   uint64_t snapshots_installed = 0;
   uint64_t log_reads = 0;

@@ -324,6 +324,10 @@ void Group::handle(raft::Ready& ready, Instant now) {
     gate_->restart(now);
     writes_.leave_round();
     if (leads()) {
+      // Followers report in their responses to heartbeats, which are four intervals apart under
+      // load. The rest is a margin.
+      writes_.flow_control() =
+          FlowControl(context_.options.raft.heartbeat_interval * 6 + raft().round_trip() * 2);
       expiry_.leases().begin(now);
     } else {
       expiry_.leases().end();
@@ -493,7 +497,9 @@ bool Group::apply(Instant now) {
         (was_begun || bytes >= context_.options.apply_step_bytes || !state_.slices().may_go_on());
   }
   if (applied() != before || !state_.is_between_entries()) {
-    state_.add_replay_time(context_.clock.now() - begun);
+    const Instant ended = context_.clock.now();
+    state_.add_replay_time(ended - begun);
+    writes_.flow_control().on_slice(begun, ended, has_more);
   }
   if (applied() != before) {
     expiry_.on_applied();

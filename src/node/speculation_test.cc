@@ -23,6 +23,7 @@ struct TallyControl {
   bool is_held = false;  // long commands keep yielding while this is true
   int stops = 0;         // commands for which maybe_yield() returned false
   int tries = 0;
+  const state::Hosted* stuck = nullptr;  // like is_held, for one replica
 } tally_control;
 
 // A state machine that holds one number. Each command returns the new value:
@@ -98,8 +99,8 @@ class Tally final : public state::Hosted {
       return {};
     }
     value_ += 1000;
-    for (bool is_first = true;
-         command != "add" && context.yielder != nullptr && (is_first || tally_control.is_held);
+    for (bool is_first = true; command != "add" && context.yielder != nullptr &&
+                               (is_first || tally_control.is_held || tally_control.stuck == this);
          is_first = false) {
       if (!context.yielder->maybe_yield()) {
         ++tally_control.stops;
@@ -215,6 +216,49 @@ class TalliesWithShortLogs : public Tallies {
  protected:
   TalliesWithShortLogs() : Tallies("snapshot_log_bytes 1024\n") {}
 };
+
+// ---- flow control -------------------------------------------------------------------------------
+
+// The leader has applied two long commands, and a follower is still applying the first.
+class TalliesWithSlowFollower : public Tallies {
+ protected:
+  TalliesWithSlowFollower() {
+    tally_control.stuck = group(follower()).machine().service(kTally);
+    for (int count = 0; count < 2; ++count) {
+      Heard heard = hold(leader(), "long");
+      run_for(FlowControl::kWindowMin * 2);
+      tally_control.is_held = false;
+      (void)await(heard);
+    }
+  }
+};
+
+TEST_F(TalliesWithSlowFollower, writes_wait_until_it_has_caught_up_but_reads_do_not) {
+  Heard write = propose(leader(), "double");
+  Heard read = query(leader());
+  run_for(Duration::seconds(1));
+  EXPECT_EQ(write, "");
+  EXPECT_EQ(read, "3");
+  EXPECT_EQ(node(leader()).counters().slow_follower, follower());
+  tally_control.stuck = nullptr;
+  run_for(Duration::millis(300));
+  EXPECT_EQ(write, "6");
+}
+
+TEST_F(TalliesWithSlowFollower, writes_continue_if_it_never_catches_up) {
+  Heard first = propose(leader(), "add");
+  run_for(FlowControl::kPauseMax + Duration::millis(100));
+  Heard second = propose(leader(), "add");
+  run_for(Duration::millis(100));
+  EXPECT_EQ(first + second, "45");
+}
+
+TEST_F(TalliesWithSlowFollower, writes_do_not_wait_once_it_is_unreachable) {
+  Heard write = propose(leader(), "add");
+  isolate(follower());
+  run_for(Duration::seconds(2));
+  EXPECT_EQ(write, "4");
+}
 
 // ---- yielding -----------------------------------------------------------------------------------
 

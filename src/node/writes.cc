@@ -3,6 +3,7 @@
 
 #include <algorithm>
 #include <utility>
+#include <vector>
 
 #include "base/limits.h"
 #include "base/mutant.h"
@@ -143,6 +144,7 @@ bool Writes::propose_next(const Expiry& expiry, Instant now) {
     return false;
   }
   proposals_.proposed(*index, log_.raft().term());
+  flow_control_.on_proposed();
   if (speculation == nullptr || !speculation->is_slow()) {
     first_ = Proposals::First::kScripts;
   }
@@ -153,13 +155,37 @@ bool Writes::propose_next(const Expiry& expiry, Instant now) {
   return true;
 }
 
-// Returns true if the next batch must wait because of the group's write rate limit. A batch that
-// the leader is already executing speculatively, such as a script, never waits: the group can log
-// no other command until that batch is proposed.
+// A batch that the leader is already executing speculatively, such as a script, never waits: the
+// group can log no other command until that batch is proposed.
 bool Writes::check_throttle(Instant now) {
-  is_throttled_ = paid_at_ > now + kThrottleBurst && speculation_ == nullptr &&
-                  peers_.write_rate_max(log_.raft().config()) != 0;
+  is_throttled_ = false;
+  if (speculation_ != nullptr) {
+    return false;
+  }
+  if (flow_control_.is_check_due()) {
+    check_followers(now);
+  }
+  is_throttled_ =
+      flow_control_.is_paused(now) ||
+      (paid_at_ > now + kThrottleBurst && peers_.write_rate_max(log_.raft().config()) != 0);
   return is_throttled_;
+}
+
+// Only followers that could be elected count, which excludes those that lack the checkpoint's
+// entry. Nor does the leader wait for a node that is halted, or replays its log after a restart.
+void Writes::check_followers(Instant now) {
+  const Index checkpoint = flow_control_.checkpoint();
+  const std::vector<raft::PeerView> followers = log_.raft().peers();
+  const auto slow = std::ranges::find_if(followers, [&](const raft::PeerView& peer) {
+    return peer.applied < checkpoint && peer.match >= checkpoint && peer.active && !peer.learner &&
+           !peers_.report_of(peer.node).is_behind;
+  });
+  if (slow == followers.end()) {
+    flow_control_.on_caught_up(state_.applied());
+  } else if (flow_control_.on_lagging(now)) {
+    ++context_.counters.flow_control_pauses;
+    context_.counters.slow_follower = slow->node;
+  }
 }
 
 void Writes::charge_throttle(size_t bytes, Instant now) {

@@ -22,6 +22,7 @@
 
 #include "node/cache_gate.h"
 #include "node/expiry.h"
+#include "node/flow_control.h"
 #include "node/group_log.h"
 #include "node/group_state.h"
 #include "node/proposals.h"
@@ -66,7 +67,7 @@ class Writes final : private state::AnswerSink {
   // Proposes an expiry command if anything has expired.
   void propose_due(Expiry& expiry, Instant now);
   // True if the next batch is delayed because a replica cannot write snapshots as fast as its log
-  // grows (SnapshotBacklog).
+  // grows (SnapshotBacklog), or because a follower is behind with applying (FlowControl).
   [[nodiscard]] bool is_throttled() const { return is_throttled_; }
   // Fails the commands whose deadline has passed.
   void sweep(Instant now);
@@ -89,6 +90,7 @@ class Writes final : private state::AnswerSink {
   [[nodiscard]] bool is_round_over() const { return round_ != 0 && state_.applied() >= round_end_; }
   void leave_round();
   [[nodiscard]] Proposals& proposals() { return proposals_; }
+  [[nodiscard]] FlowControl& flow_control() { return flow_control_; }
   [[nodiscard]] size_t pending() const { return proposals_.pending(); }
   // True if this replica has lost the leadership and does not yet know whether its last proposals
   // were committed.
@@ -108,8 +110,9 @@ class Writes final : private state::AnswerSink {
   [[nodiscard]] bool is_removing_itself() const;
   // Proposes the oldest batch. Returns false if it has to wait or was refused.
   [[nodiscard]] bool propose_next(const Expiry& expiry, Instant now);
-  // Returns true if the next batch must wait for the write rate limit. Updates is_throttled().
+  // Returns true if the next batch must wait, and updates is_throttled().
   [[nodiscard]] bool check_throttle(Instant now);
+  void check_followers(Instant now);
   void charge_throttle(size_t bytes, Instant now);
   // Continues to execute the next batch ahead of its proposal (see speculation()), for one time
   // slice. The execution is discarded if it was cancelled, or has finished with nothing to log.
@@ -138,6 +141,7 @@ class Writes final : private state::AnswerSink {
   // The state of the write rate limiter. Each proposed batch advances this time by its size divided
   // by the rate, and batches wait while it is too far in the future.
   Instant paid_at_;
+  FlowControl flow_control_;
   // Since when every time slice has left committed entries unapplied; never() if the last did not.
   Instant behind_since_ = Instant::never();
   // The end of the last time slice, if it has left a long command paused; otherwise never().

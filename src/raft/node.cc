@@ -646,7 +646,8 @@ std::vector<PeerView> Node::peers() const {
                      .active = leader->quiet || core_->now - peer.heard < core_->timeout_max,
                      .snapshotting = peer.flow == Flow::kSnapshot,
                      .learner = contains(config().learners, peer.node),
-                     .doubted = peer.doubted});
+                     .doubted = peer.doubted,
+                     .applied = peer.applied});
   }
   return views;
 }

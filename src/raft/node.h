@@ -41,6 +41,7 @@ struct PeerView {
   bool snapshotting = false;
   bool learner = false;
   bool doubted = false;  // the peer cannot vote now, or could not after a restart
+  Index applied = {};    // as of the peer's last response to a heartbeat
 };
 
 class Node {

@@ -766,6 +766,9 @@ void NodeAdmin::collect() {
   set_counter(metrics, "quorate_node_slow_disk_transfers_total",
               "Leadership transfers to a node whose disk is much faster.",
               node.slow_disk_transfers);
+  set_counter(metrics, "quorate_node_flow_control_pauses_total",
+              "Pauses of writes because a follower was behind with applying the log.",
+              node.flow_control_pauses);
   set_counter(metrics, "quorate_node_snapshots_taken_total", "Snapshots taken.",
               node.snapshots_taken);
   set_counter(metrics, "quorate_node_throttled_micros_total",

@@ -95,6 +95,14 @@ void Chronicle::observe(const node::Counters& counters, const node::Retries& ret
         {{"groups", slow_disk_transfers_ - before},
          {"what", "the leadership of these groups moves to nodes whose disks sync much faster"}});
   }
+  if (flow_control_.count != counters.flow_control_pauses && now >= flow_control_.again) {
+    log_.warning("flow_control", {{"pauses", counters.flow_control_pauses - flow_control_.count},
+                                  {"follower", counters.slow_follower.value()},
+                                  {"what",
+                                   "writes are slowed down, because a follower cannot apply the "
+                                   "log fast enough; check its CPU"}});
+    flow_control_ = {counters.flow_control_pauses, now + kBetweenRetries};
+  }
   if (throttled_.count != counters.throttled_micros && now >= throttled_.again) {
     log_.warning("throttled", {{"delay_ms", (counters.throttled_micros - throttled_.count) / 1'000},
                                {"what",

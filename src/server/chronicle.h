@@ -58,6 +58,7 @@ class Chronicle {
   uint64_t states_unequal_ = 0;
   uint64_t slow_disk_transfers_ = 0;
   Told throttled_;  // counts microseconds
+  Told flow_control_;
   std::map<GroupId, std::string> halted_;
   std::optional<Duration> clock_offset_;  // the system clock minus the monotonic clock
 };
