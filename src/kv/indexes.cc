@@ -51,7 +51,8 @@ bool is_enforced(const IndexRecord& index) { return index.unique && is_kept(inde
 // Parses `value` once for all indexes for which `is_wanted` is true. The others get an empty
 // string.
 IndexedValues indexed_values(std::span<const SecondaryIndexes::Index> indexes,
-                             bool (*is_wanted)(const IndexRecord&), std::string_view value) {
+                             bool (*is_wanted)(const IndexRecord&), std::string_view value,
+                             state::Yielder* yielder) {
   std::array<JsonField, limits::kKvIndexesMax> fields;
   size_t count = 0;
   for (size_t at = 0; at < indexes.size(); ++at) {
@@ -74,6 +75,9 @@ IndexedValues indexed_values(std::span<const SecondaryIndexes::Index> indexes,
                !append_ordered(fields[at].value, values.ordered[at])) {
       values.exceeded = &indexes[at];
     }
+  }
+  if (yielder != nullptr && value.size() >= SecondaryIndexes::kLargeDocumentBytes) {
+    (void)yielder->maybe_yield();
   }
   return values;
 }
@@ -152,8 +156,8 @@ uint64_t SecondaryIndexes::plan(KeyspaceId keyspace, std::string_view key, std::
                                 std::string_view after) {
   ASSERT(planned_.empty());
   const std::span<Index> indexes = changeable(keyspace);
-  const IndexedValues old_values = indexed_values(indexes, is_maintained, before);
-  const IndexedValues new_values = indexed_values(indexes, is_maintained, after);
+  const IndexedValues old_values = indexed_values(indexes, is_maintained, before, yielder_);
+  const IndexedValues new_values = indexed_values(indexes, is_maintained, after, yielder_);
   uint64_t work = 0;
   for (size_t at = 0; at < indexes.size(); ++at) {
     Index& index = indexes[at];
@@ -222,7 +226,7 @@ bool SecondaryIndexes::is_taken(KeyspaceId keyspace, const std::string& prefix,
 Status SecondaryIndexes::check_unique(KeyspaceId keyspace, std::string_view key,
                                       std::string_view value, Stamp at) const {
   const std::span<const Index> indexes = of(keyspace);
-  const IndexedValues values = indexed_values(indexes, is_enforced, value);
+  const IndexedValues values = indexed_values(indexes, is_enforced, value, yielder_);
   if (level_ > 0 && values.exceeded != nullptr) {
     return not_indexable(values.exceeded->name);
   }
@@ -247,7 +251,7 @@ Status SecondaryIndexes::check_unique(const PutMany& command, const ApplyContext
   }
   std::vector<std::map<std::string, std::string_view>> owners(indexes.size());
   for (const PutMany::Item& item : command.items) {
-    const IndexedValues values = indexed_values(indexes, is_enforced, item.value);
+    const IndexedValues values = indexed_values(indexes, is_enforced, item.value, yielder_);
     if (level_ > 0 && values.exceeded != nullptr) {
       return not_indexable(values.exceeded->name);
     }
@@ -387,7 +391,7 @@ bool SecondaryIndexes::build(KeyspaceId keyspace, Index& index, Stamp at, uint64
     const Item item = opened(key_record_of(next.record()), unpacked);
     left -= std::min(left, 1 + item.value_bytes / kBytesPerStep);
     const IndexedValues values = indexed_values(
-        {&index, 1}, [](const IndexRecord&) { return true; }, item.value);
+        {&index, 1}, [](const IndexRecord&) { return true; }, item.value, yielder_);
     const std::string& ordered = values.ordered.front();
     if (index.record.unique && item.expires > at &&
         (ordered.empty() ? level_ > 0 && values.exceeded != nullptr

@@ -38,6 +38,10 @@ class SecondaryIndexes {
   // Sets the format level of the following commands. At level 0, work() is not counted, and a
   // unique index ignores the documents that it cannot check instead of refusing them.
   void set_level(uint8_t level) { level_ = level; }
+  // Sets the yielder of the current command, or null. Parsing a document of at least
+  // kLargeDocumentBytes is followed by a yield, because a write may parse three of them.
+  void set_yielder(state::Yielder* yielder) { yielder_ = yielder; }
+  static constexpr size_t kLargeDocumentBytes = 1024 * 1024;
   // The cost of the index entries that were visited or changed, in the unit of Keys::work().
   [[nodiscard]] uint64_t work() const { return work_; }
   void reset_work() { work_ = 0; }
@@ -104,6 +108,7 @@ class SecondaryIndexes {
   std::map<KeyspaceId, std::vector<Index>> indexes_;  // no list is empty
   std::vector<Planned> planned_;  // the changes from plan() that are not yet written
   uint8_t level_ = state::kFormatLevel;
+  state::Yielder* yielder_ = nullptr;
   mutable uint64_t work_ = 0;
 };
 

@@ -39,6 +39,20 @@ TEST_F(KvIndexes, a_unique_value_is_free_again_when_its_key_changes_or_expires) 
   EXPECT_TRUE(indexes.check_unique(kShop, "b", R"({"n":2})", Stamp::from_micros(9)).ok());
 }
 
+TEST_F(KvIndexes, a_command_yields_after_each_large_document_that_it_parses) {
+  struct Counted final : state::Yielder {
+    bool maybe_yield() override { return ++count > 0; }
+    int count = 0;
+  } yielder;
+  indexes.set_yielder(&yielder);
+  ASSERT_TRUE(*indexes.create(by_n, false));
+  const std::string large = R"({"n":1})" + std::string(SecondaryIndexes::kLargeDocumentBytes, ' ');
+  EXPECT_TRUE(indexes.check_unique(kShop, "a", large, {}).ok());
+  set("a", large);
+  set("a", R"({"n":2})");
+  EXPECT_EQ(yielder.count, 3);
+}
+
 TEST_F(KvIndexes, building_misses_no_write_behind_its_cursor) {
   set("b", R"({"n":1})");
   set("c", R"({"n":2})");

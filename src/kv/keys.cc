@@ -72,6 +72,7 @@ bool Keys::begin(const ApplyContext& context) {
   }
   level_ = context.level;
   indexes_.set_level(level_);
+  indexes_.set_yielder(context.yielder);
   log_.begin_command(context.at);
   return true;
 }

@@ -132,7 +132,8 @@ Effort RedisPart::effort_of(std::string_view command) {
     const Run* const run = decoded.ok() ? run_of(*decoded) : nullptr;
     return run != nullptr && run->is_speculative ? Effort::kSpeculative : Effort::kLong;
   }
-  const bool may_yield = position == position_of<Release, Command>() ||
+  const bool may_yield = command.size() >= SecondaryIndexes::kLargeDocumentBytes ||
+                         position == position_of<Release, Command>() ||
                          position == position_of<PutMany, Command>() ||
                          position == position_of<DeleteRange, Command>() ||
                          position == position_of<ExpireDue, Command>();
