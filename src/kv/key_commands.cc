@@ -127,12 +127,7 @@ Status KeyCommands::check_many(const PutMany& command, const ApplyContext& conte
     --keys;
     bytes -= static_cast<int64_t>(item.key.size() + handle.item.value_bytes);
   }
-  const Status room = keys_.spaces().check_room(command.keyspace, keys, bytes);
-  if (room.code() == Code::kQuotaExceeded && context.level > 0 && keys_.must_stop() &&
-      keys_.next_expiry() <= context.at) {
-    return Status(Reason::kOverloaded);  // find_item() has left expired keys that take up room
-  }
-  RETURN_IF_ERROR(room);
+  RETURN_IF_ERROR(keys_.check_room(command.keyspace, keys, bytes, context.at));
   return keys_.indexes().check_unique(command, context);
 }
 

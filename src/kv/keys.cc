@@ -144,11 +144,22 @@ void Keys::make_room(KeyspaceId keyspace, Stamp at) {
   }
 }
 
+Status Keys::check_room(KeyspaceId keyspace, uint64_t keys, int64_t bytes, Stamp at,
+                        bool has_grown) const {
+  Status status = spaces_.check_room(keyspace, keys, bytes, has_grown);
+  if (status.code() == Code::kQuotaExceeded && level_ > 0 && due_.next() <= at &&
+      spaces_.has_quota(keyspace) &&
+      spaces_.against_quota(parent_keyspace(keyspace)).expiring > 0) {
+    status = Status(Reason::kOverloaded);
+  }
+  return status;
+}
+
 Status Keys::check_write(const KeyHandle& handle, std::string_view value, Stamp at) const {
   const bool is_new = !handle.item.found();
   const int64_t grown = static_cast<int64_t>(value.size() + (is_new ? handle.name.size() : 0)) -
                         static_cast<int64_t>(handle.item.value_bytes);
-  Status status = spaces_.check_room(handle.keyspace, is_new ? 1 : 0, grown);
+  Status status = check_room(handle.keyspace, is_new ? 1 : 0, grown, at);
   if (!indexes_.empty() && status.ok()) {
     status = indexes_.check_unique(handle.keyspace, handle.name, value, at);
   }

@@ -129,6 +129,10 @@ class Keys {
 
   // Looks a key up for a read. Returns an empty record if the key does not exist or has expired.
   [[nodiscard]] KeyRecord read(KeyspaceId keyspace, std::string_view key, Stamp now) const;
+  // Like Spaces::check_room(), for a write that has called find(). If expired keys may still take
+  // up the room, the error is kOverloaded instead of kQuotaExceeded, so that the client retries.
+  [[nodiscard]] Status check_room(KeyspaceId keyspace, uint64_t keys, int64_t bytes, Stamp at,
+                                  bool has_grown = false) const;
   // Fails if writing `value` to the key would exceed the quota or violate a unique index.
   [[nodiscard]] Status check_write(const KeyHandle& handle, std::string_view value, Stamp at) const;
   [[nodiscard]] bool has_listeners() const {

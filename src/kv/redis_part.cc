@@ -600,7 +600,7 @@ Status RedisStore::check_growth() const {
                   Reason::kShortOfMemory);
   }
   if (const bool has_more_keys = used.keys > used_before_.keys; has_more_keys || bytes > 0) {
-    RETURN_IF_ERROR(keys_.spaces().check_room(parent_, has_more_keys ? 1 : 0, bytes, true));
+    RETURN_IF_ERROR(keys_.check_room(parent_, has_more_keys ? 1 : 0, bytes, now_, true));
   }
   // Pops, XREADGROUP and EXPIRE add a little data, but must still succeed when the Raft group has
   // reached its size limit. So they may exceed that limit by 1/16.

@@ -81,6 +81,26 @@ TEST_F(KvRedis, a_command_that_passes_a_quota_is_undone_with_its_history) {
   EXPECT_EQ(std::get<ChangeList>(changes).changes[0].count, 9u);
 }
 
+TEST_F(KvRedis, a_quota_that_expired_keys_fill_is_not_reported_as_exceeded) {
+  rig_.checks_invariants = false;
+  // These keys of another keyspace expire first, and each write removes only some of them.
+  for (size_t key = 0; key < 3 * limits::kExpireItemsMax; ++key) {
+    rig_.apply(bytes_of(Put{.keyspace = KeyspaceId(7),
+                            .key = std::to_string(key),
+                            .lifetime = Lifetime::lasting(Duration::seconds(100))}));
+  }
+  rig_.apply(bytes_of(SetKeyspace{.revision = 1, .keys_max = 1}));
+  rig_("set old v ex 101");
+  EXPECT_TRUE(rig_("set new v").starts_with("-OOM"));
+  rig_.now = rig_.now + Duration::seconds(102);
+  EXPECT_TRUE(rig_("set new v").starts_with("-BUSY"));
+  EXPECT_EQ(code_of(rig_.apply(bytes_of(Put{.key = "new"}))), Code::kResourceExhausted);
+  EXPECT_EQ(code_of(rig_.apply(bytes_of(PutMany{.items = {{.key = "new"}}}))),
+            Code::kResourceExhausted);
+  tidy();
+  EXPECT_EQ(rig_("set new v"), "+OK");
+}
+
 TEST_F(KvRedis, a_script_that_meets_a_limit_of_ours_is_undone_even_if_it_catches_the_error) {
   push("waiting", 2);
   rig_.apply(bytes_of(SetKeyspace{.revision = 1, .keys_max = 1}));
