@@ -2,7 +2,8 @@
 #include "resp/diagnostics.h"
 
 #include <algorithm>
-#include <cstdio>
+#include <array>
+#include <cstring>
 #include <utility>
 
 #include "resp/families.h"
@@ -15,7 +16,9 @@ constexpr size_t kSlowWordsMax = 32;
 constexpr size_t kSlowWordBytesMax = 128;
 // If the unread output of all MONITOR clients exceeds this size, those with at least an average
 // share are disconnected. The node's own limit would only apply after a whole transaction.
-constexpr size_t kMonitorOutputBytesMax = 32 * 1024 * 1024;
+constexpr size_t kMonitorOutputBytesMax = 16 * 1024 * 1024;
+// EXEC visits every monitor for each of its commands, without yielding.
+constexpr size_t kMonitorsMax = 100;
 // Escaping takes time on the event loop, so a line of MONITOR is cut off at this size.
 constexpr size_t kMonitorLineBytesMax = 64 * 1024;
 constexpr int64_t kPauseMillisMax = 24 * 3'600 * 1'000;
@@ -33,6 +36,28 @@ std::string shortened_word(std::string_view word) {
   return std::string(word.substr(0, kSlowWordBytesMax)) + "... (" +
          std::to_string(word.size() - kSlowWordBytesMax) + " more bytes)";
 }
+
+struct Escape {
+  char text[4];
+  uint8_t size;
+};
+
+// How MONITOR prints each byte. This is a table because one transaction can have 16 MiB to print.
+constexpr std::array<Escape, 256> kEscapes = [] {
+  constexpr char kHex[] = "0123456789abcdef";
+  constexpr std::string_view kSpecial = "\\\"\n\r\t\a\b";
+  constexpr std::string_view kLetters = "\\\"nrtab";
+  std::array<Escape, 256> escapes = {};
+  for (size_t byte = 0; byte < escapes.size(); ++byte) {
+    escapes[byte] = byte >= ' ' && byte <= '~'
+                        ? Escape{{static_cast<char>(byte)}, 1}
+                        : Escape{{'\\', 'x', kHex[byte / 16], kHex[byte % 16]}, 4};
+  }
+  for (size_t at = 0; at < kSpecial.size(); ++at) {
+    escapes[static_cast<uint8_t>(kSpecial[at])] = {{'\\', kLetters[at]}, 2};
+  }
+  return escapes;
+}();
 
 std::string monitor_line(Client& sender, const Row& row, Arguments arguments) {
   const int64_t micros = sender.context().clock.wall().micros();
@@ -65,19 +90,15 @@ bool is_within_keyspace(const Table::Entry& entry) {
 }  // namespace
 
 void append_escaped(std::string_view word, std::string& line) {
-  constexpr std::string_view kSpecial = "\\\"\n\r\t\a\b";
-  constexpr std::string_view kEscapes = "\\\"nrtab";
+  const size_t begin = line.size();
+  line.resize(begin + word.size() * sizeof(Escape::text));
+  char* end = line.data() + begin;
   for (const char c : word) {
-    if (const size_t at = kSpecial.find(c); at != std::string_view::npos) {
-      line.append(1, '\\').append(1, kEscapes[at]);
-    } else if (c >= ' ' && c <= '~') {
-      line += c;
-    } else {
-      char hex[5];
-      std::snprintf(hex, sizeof(hex), "\\x%02x", static_cast<uint8_t>(c));
-      line += hex;
-    }
+    const Escape& escape = kEscapes[static_cast<uint8_t>(c)];
+    std::memcpy(end, escape.text, sizeof(escape.text));
+    end += escape.size;
   }
+  line.resize(static_cast<size_t>(end - line.data()));
 }
 
 // ---- SlowLog ------------------------------------------------------------------------------------
@@ -270,7 +291,12 @@ void run_slowlog_reset(Client& client, Arguments, Reply& reply) {
 }
 
 void run_monitor(Client& client, Arguments, Reply& reply) {
-  client.context().monitors.add(client);
+  Monitors& monitors = client.context().monitors;
+  if (monitors.size() >= kMonitorsMax && !monitors.contains(client)) {
+    return reply.error("BUSY this node already has " + std::to_string(kMonitorsMax) +
+                       " MONITOR clients");
+  }
+  monitors.add(client);
   reply.ok();
 }
 

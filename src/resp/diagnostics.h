@@ -62,6 +62,7 @@ class Monitors {
   void feed(Client& sender, const Table::Entry& entry, Arguments arguments);
 
   [[nodiscard]] bool empty() const { return clients_.empty(); }
+  [[nodiscard]] size_t size() const { return clients_.size(); }
   [[nodiscard]] bool contains(Client& client) const;
 
  private:
