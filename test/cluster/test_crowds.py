@@ -7,6 +7,7 @@ import concurrent.futures
 import contextlib
 import http.client
 import json
+import os
 import socket
 import time
 
@@ -34,9 +35,14 @@ class Api:
         self.link = http.client.HTTPConnection("127.0.0.1", node.http, timeout=300)
 
     def call(self, method, path, status=200, **body):
-        self.link.request(method, f"/v1/{path}", json.dumps(body) if body else None)
-        response = self.link.getresponse()
-        text = response.read()
+        """Like the client libraries, this retries a request that was refused for overload."""
+        deadline = time.monotonic() + self.link.timeout
+        while True:
+            self.link.request(method, f"/v1/{path}", json.dumps(body) if body else None)
+            response = self.link.getresponse()
+            text = response.read()
+            if response.status != 429 or b'"overloaded"' not in text or time.monotonic() > deadline:
+                break
         assert response.status == status, text
         return json.loads(text)
 
@@ -301,6 +307,8 @@ def the_largest_document_under_all_unique_indexes(api):
     client.set("key", document)
     yield
     client.set("key", document)
+    api.link.request("PUT", "/v1/kv/key", document)
+    assert api.link.getresponse().status == 200
 
 
 @scenario
@@ -398,6 +406,37 @@ def a_large_transaction_that_many_monitors_see(api):
         assert transaction.execute() == [True] * 230
 
 
+@scenario
+def the_longest_transaction_beside_thousands_of_monitors(api):
+    api.call("POST", "keyspaces", name="other")
+    client = redis.Redis(port=api.node.resp)
+    client.execute_command("kv.use", "other")
+    with contextlib.ExitStack() as stack:
+        replies = collections.Counter()
+        for _ in range(3_000):
+            link = stack.enter_context(socket.create_connection(("127.0.0.1", api.node.resp)))
+            link.sendall(b"monitor\r\n")
+            replies[link.recv(5)] += 1
+        yield
+        transaction = client.pipeline()
+        for _ in range(10_000):
+            transaction.incr("key")
+        assert transaction.execute()[-1] == 10_000
+        assert replies == {b"+OK\r\n": 100, b"-BUSY": 2_900}
+
+
+@scenario
+def a_large_transaction_that_a_monitor_sees_escaped(api):
+    with socket.create_connection(("127.0.0.1", api.node.resp)) as link:
+        link.sendall(b"monitor\r\n")
+        assert link.recv(5) == b"+OK\r\n"
+        yield
+        transaction = redis.Redis(port=api.node.resp).pipeline()
+        for _ in range(230):
+            transaction.set("key", bytes(64_000))
+        assert transaction.execute() == [True] * 230
+
+
 @pytest.mark.parametrize("name", SCENARIOS)
 def test_the_node_keeps_responding(directory, keep, name):
     settings = {**STEADY, "cluster.partitions": 1, "storage.sync": "never"}
@@ -417,3 +456,50 @@ def test_the_node_keeps_responding(directory, keep, name):
         keep(cluster)
     assert IS_SANITIZED or (
         blocked < BLOCKED_SECONDS_MAX and seconds < SECONDS_MAX and extra < EXTRA_BYTES_MAX)
+
+
+def test_replicas_refuse_the_same_commands_of_a_full_entry(directory, keep):
+    with Cluster(directory, settings={**STEADY, "cluster.partitions": 1}) as cluster:
+        api = Api(cluster.start().leader())
+        with contextlib.closing(api.link):
+            api.call("PUT", "queues/q", messages_max=10_001, drops_oldest=True)
+            for _ in range(10):
+                api.call("POST", "queues/q/produce", messages=[{"body": "m"}] * 1_000)
+                api.call("POST", "queues/q/consume", limit=1_000, lease="1h")
+        replaying = cluster.followers()[0]
+        replaying.kill()
+        outcomes = api.at_once(4_000, "queues/q/produce", messages=[{"body": "#"}])
+        assert {None, "overloaded"} <= outcomes.keys()
+        replaying.start()
+        cluster.wait_healthy(within=300)  # compares the digests
+        keep(cluster)
+
+
+@pytest.mark.unsanitized
+def test_followers_with_less_cpu_take_over_in_time(directory, keep):
+    with Cluster(directory, settings={**STEADY, "cluster.partitions": 1}) as cluster:
+        cluster.start()
+        time.sleep(3)  # the leaders are being balanced
+        leader, followers = cluster.leader(), cluster.followers()
+        client = redis.Redis(port=leader.resp)
+        for first in range(0, 200_000, 10_000):
+            client.sadd("set", *(f"member{first + more}" for more in range(10_000)))
+        # On a shared CPU, this priority gives each follower a third of the leader's time.
+        for node in cluster.running():
+            os.sched_setaffinity(node.process.pid, [min(os.sched_getaffinity(0))])
+        for node in followers:
+            os.setpriority(os.PRIO_PROCESS, node.process.pid, os.nice(0) + 5)
+        end, count = time.monotonic() + 40, 0
+        while time.monotonic() < end:
+            client.sort("set", 0, 1, alpha=True, store="first")
+            count = client.incr("count")
+        assert cluster.leader() is leader
+        leader.kill()
+        killed = time.monotonic()
+        with contextlib.closing(followers[0].client(30)) as survivor:
+            cluster.wait(lambda: "" if survivor.put("/v1/kv/k", "v").ok else "no write", within=120)
+            seconds = time.monotonic() - killed
+            assert int(survivor.get("/v1/kv/count").body) == count
+        print(f"\n{count} slow commands, then a failover of {seconds:.1f} s")
+        keep(cluster)
+        assert seconds < SECONDS_MAX and "flow_control" in leader.log_text()
