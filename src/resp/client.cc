@@ -42,6 +42,20 @@ void run_timed(Client& client, const Row& row, Arguments arguments, Reply& reply
   }
 }
 
+// Frees a large list of keys at the end of a command. An idle connection would otherwise keep up to
+// 24 MB, which no memory limit accounts for.
+struct KeyUsesTrimmer {
+  static constexpr size_t kKeptMax = 1'024;
+
+  ~KeyUsesTrimmer() {
+    if (uses.capacity() > kKeptMax) {
+      uses = redis::KeyUses();
+    }
+  }
+
+  redis::KeyUses& uses;
+};
+
 }  // namespace
 
 Client::Client(Context& context, Connection& connection)
@@ -56,6 +70,7 @@ Client::Client(Context& context, Connection& connection)
 // ---- from the arguments to the dispatch ---------------------------------------------------------
 
 Session::Taken Client::take_command(Arguments arguments) {
+  const KeyUsesTrimmer trimmer{uses_};
   if (context_.gate != nullptr && must_wait_for_rights()) {
     return Taken::kLater;
   }
