@@ -13,6 +13,7 @@
 
 #include "base/mutant.h"
 #include "base/prng.h"
+#include "base/shrink.h"
 #include "kv/key_commands.h"
 #include "redis/messages.h"
 #include "verb/bytes.h"
@@ -49,7 +50,7 @@ constexpr uint64_t kRecordOverheadBytes = 32;
 void reuse(std::string& buffer) {
   buffer.clear();
   if (buffer.capacity() > kKeptBufferBytes) {
-    buffer.shrink_to_fit();
+    shrink_to_fit(buffer);
   }
 }
 

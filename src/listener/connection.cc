@@ -6,6 +6,7 @@
 #include <utility>
 
 #include "base/assert.h"
+#include "base/shrink.h"
 #include "listener/connections.h"
 
 namespace quorate::listener {
@@ -20,7 +21,7 @@ constexpr size_t kWritePiecesMax = 32;
 constexpr size_t kCopiedBytesMax = 4 * 1024;
 // Once an output buffer has reached this size, further responses go into a new one.
 constexpr size_t kPieceBytes = 256 * 1024;
-// An output buffer up to this capacity is kept for later responses. The limit is small, because
+// An input or output buffer up to this capacity is kept for reuse. The limit is small, because
 // thousands of connections may be idle.
 constexpr size_t kKeptBytesMax = 16 * 1024;
 // The minimum capacity of an output buffer. It is too large for the small-string optimization, so
@@ -245,7 +246,9 @@ void Connection::make_room() {
     input_begin_ = input_end_ = 0;
     if (input_.size() < room.wanted || input_.size() > room.kept_max) {
       input_.resize(room.wanted);
-      input_.shrink_to_fit();
+      if (input_.capacity() > std::max(room.wanted, kKeptBytesMax)) {
+        shrink_to_fit(input_);
+      }
     }
   }
   if (input_end_ < input_.size()) {

@@ -5,6 +5,7 @@
 #include <string>
 #include <utility>
 
+#include "base/shrink.h"
 #include "raft/core.h"
 #include "raft/ready.h"
 
@@ -385,7 +386,7 @@ void Node::Core::commit_to(Index index) {
 // thousands of idle replicas, so their memory adds up.
 void Node::Core::rest() {
   log.evict(applied, 0);
-  serving.shrink_to_fit();
+  shrink_to_fit(serving);
   if (auto* leader = std::get_if<Leader>(&role)) {
     for (Progress& peer : leader->peers) {
       peer.inflight = Inflight();

@@ -5,6 +5,7 @@
 #include <utility>
 
 #include "base/mutant.h"
+#include "base/shrink.h"
 #include "resp/command.h"
 #include "state/slots.h"
 
@@ -433,7 +434,7 @@ void Pipeline::end_batch(const Status& status, const kv::Ran& ran) {
     sent_.tickets.clear();
     sent_.commands.clear();
     if (sent_.commands.capacity() > kRunBytesMax / 16) {
-      sent_.commands.shrink_to_fit();
+      shrink_to_fit(sent_.commands);
     }
     flush();
   }

@@ -4,6 +4,7 @@
 #include <algorithm>
 
 #include "base/assert.h"
+#include "base/shrink.h"
 
 namespace quorate::wal {
 namespace {
@@ -58,7 +59,7 @@ void drop_through(std::vector<Part>& parts, Index index) {
   parts.erase(parts.begin(), parts.begin() + keep);
   parts.front().first = std::max(parts.front().first, index.next());
   if (parts.capacity() > 64 && parts.capacity() > 4 * parts.size()) {
-    parts.shrink_to_fit();
+    shrink_to_fit(parts);
   }
 }
 

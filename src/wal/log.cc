@@ -9,6 +9,7 @@
 #include "base/limits.h"
 #include "base/mutant.h"
 #include "base/prng.h"
+#include "base/shrink.h"
 #include "wal/persistent_read.h"
 
 namespace quorate::wal {
@@ -126,7 +127,7 @@ void clear_and_trim(std::string& bytes) {
   const bool is_used = bytes.size() > bytes.capacity() / 4;
   bytes.clear();
   if (bytes.capacity() > kKeptBytes && !is_used) {
-    bytes.shrink_to_fit();
+    shrink_to_fit(bytes);
   }
 }
 

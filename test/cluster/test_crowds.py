@@ -458,6 +458,30 @@ def test_the_node_keeps_responding(directory, keep, name):
         blocked < BLOCKED_SECONDS_MAX and seconds < SECONDS_MAX and extra < EXTRA_BYTES_MAX)
 
 
+@pytest.mark.unsanitized
+@pytest.mark.parametrize("command", ["exists #", "del #", "mget #", "sadd set #", "mset #",
+                                     "eval return 200000 #", "multi;exists #;exec", "blpop # 0.01",
+                                     "once id del #", "unknown #"])
+def test_an_idle_connection_keeps_no_memory_of_its_largest_command(directory, keep, command):
+    """A "#" stands for 200,000 arguments. Thousands of connections would multiply what is kept."""
+    commands = [each.replace("#", "key " * 200_000).encode().split() for each in command.split(";")]
+    request = encoded([*commands, [b"echo", b"done"]])
+    settings = {**STEADY, "cluster.partitions": 1, "storage.sync": "never"}
+    with Cluster(directory, count=1, settings=settings) as cluster, contextlib.ExitStack() as stack:
+        node, growth = cluster.start().nodes[1], []
+        for _ in range(30):
+            before = resident(node)
+            link = stack.enter_context(socket.create_connection(("127.0.0.1", node.resp), 60))
+            link.sendall(request)
+            with link.makefile("rb") as replies:
+                assert b"done\r\n" in replies
+            growth.append(resident(node) - before)
+        keep(cluster)
+    kept = sum(growth[10:]) // 20  # the first requests also fill the node's shared buffers
+    print(f"\n{command}: {kept >> 10} KiB for each connection")
+    assert kept < len(request)
+
+
 def test_replicas_refuse_the_same_commands_of_a_full_entry(directory, keep):
     with Cluster(directory, settings={**STEADY, "cluster.partitions": 1}) as cluster:
         api = Api(cluster.start().leader())

@@ -22,6 +22,8 @@ READ_MESSAGE = re.compile(r"[.>]message\(\)\)?(?: [=!]= |\.(?:find|starts_with|e
 # These call other programs, whose errors can only be recognised by their text.
 MEETS_OTHERS = re.compile(
     r"clients/|bench/|programs/(worker|runner|stream)/|src/cli/|.*/cli[^/]*$")
+# These call the member function of raft::Few, which works.
+SHRINKS_FEW = ("src/raft/log.cc", "src/raft/message_test.cc")
 MUTANT_TABLE = "programs/sim/mutants.cc"
 LINK = re.compile(r"\]\(([^)\s]+)\)")  # the text before it may begin on an earlier line
 LINK_TEXT = re.compile(r"\[([^\]]*)\]\([^)]*\)")
@@ -34,6 +36,7 @@ def check_file(file, root):
     if file.is_cpp:
         yield from _check_types(file)
         yield from _check_messages(file)
+        yield from _check_shrinking(file)
     if file.suffix == ".md":
         yield from _check_links(file, root)
 
@@ -147,6 +150,12 @@ def _headings(page):
     text = re.sub(r"^```.*?^```", "", page.read_text(encoding="utf-8"), flags=re.M | re.S)
     titles = (LINK_TEXT.sub(r"\1", title) for title in re.findall(r"^#+ +(.*)$", text, re.M))
     return {re.sub(r"[^\w\- ]", "", title.lower()).replace(" ", "-") for title in titles}
+
+
+def _check_shrinking(file):
+    for number, line in enumerate(file.text.splitlines(), 1):
+        if re.search(r"[.>]shrink_to_fit\(", line) and file.path not in SHRINKS_FEW:
+            yield file.finding(number, "shrink", "use shrink_to_fit() from base/shrink.h")
 
 
 def _check_messages(file):

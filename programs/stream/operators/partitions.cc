@@ -3,6 +3,8 @@
 
 #include <unordered_map>
 
+#include "base/shrink.h"
+
 namespace quorate::stream {
 namespace {
 
@@ -56,7 +58,7 @@ void Partitions::set(uint64_t hash, std::string_view records, kernel::Time time)
   partition.records = records;
   partition.time = time;
   if (partition.records.capacity() > 4 * records.size()) {
-    partition.records.shrink_to_fit();
+    shrink_to_fit(partition.records);
   }
 }
 
