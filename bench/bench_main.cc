@@ -21,15 +21,11 @@ constexpr const char* kHelp =
     "\n"
     "  core        the consensus core: latency, throughput, failover, many groups,\n"
     "              restart\n"
-    "  kv          keys and values: sessions, expiry, snapshots; vs. Redis, etcd\n"
-    "  redis       Redis commands, compared with Redis itself; 4 minutes\n"
+    "  kv          keys and values: rates, batches, sessions; vs. Redis, etcd\n"
     "  embedded    latency of calls to an embedded node, with 1 to 7 nodes\n"
     "  lock        locks over HTTP and RESP: rates, hand-over, deadlocks, failover\n"
     "  queue       messages over HTTP and RESP: rates, latencies, losses, memory,\n"
     "              failover; vs. RabbitMQ and NATS JetStream, if installed\n"
-    "  cache       the in-memory cache of each node, over HTTP and RESP;\n"
-    "              stale reads\n"
-    "  tasks       tasks submitted, reported and read over HTTP; memory, failover\n"
     "  services    locks, queues and the cache over HTTP at 1 to 9 nodes; 10 minutes\n"
     "  redundancy  the task service on clusters of 1 to 5 nodes; 5 minutes\n"
     "  regions     nodes that are 2 to 300 ms apart; 10 minutes\n"
@@ -127,10 +123,9 @@ int bench_main(int argc, char** argv) {
     }
   }
   const std::pair<std::string_view, int (*)(const Arguments&)> benches[] = {
-      {"core", run_core},         {"kv", run_kv},       {"redis", run_redis},
-      {"embedded", run_embedded}, {"lock", run_lock},   {"queue", run_queue},
-      {"cache", run_cache},       {"tasks", run_tasks}, {"redundancy", run_redundancy},
-      {"regions", run_regions},   {"scale", run_scale}, {"services", run_services}};
+      {"core", run_core},       {"kv", run_kv},       {"embedded", run_embedded},
+      {"lock", run_lock},       {"queue", run_queue}, {"redundancy", run_redundancy},
+      {"regions", run_regions}, {"scale", run_scale}, {"services", run_services}};
   for (const auto& [name, run] : benches) {
     if (arguments.name == name) {
       return run(arguments);

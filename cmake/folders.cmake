@@ -3,7 +3,6 @@
 #
 #   *_test.cc    the program service_queue_test, whose cases ctest knows as service_queue.*
 #   X_main.cc    the program quorate-X
-#   X_bench.cc   the program quorate-X-bench
 #   cli*.cc      the objects service_queue_cli, which are cold: see QUORATE_COLD
 #   other *.cc   the objects service_queue
 #
@@ -134,7 +133,7 @@ macro(quorate_enter_folder)
   list(FILTER sources INCLUDE REGEX "^${path}/[^/]+$")
   quorate_take(headers sources "\\.h$")
   quorate_take(tests sources "_test\\.cc$")
-  quorate_take(programs sources "_(main|bench)\\.cc$")
+  quorate_take(programs sources "_main\\.cc$")
 endmacro()
 
 # The examples are programs of their own, see their CMakeLists.txt.

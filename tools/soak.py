@@ -27,7 +27,7 @@ PR_SET_CHILD_SUBREAPER = 36
 # `command`.
 Part = collections.namedtuple("Part", "about command failure repeat", defaults=(None, None))
 UNIT_TEST = r"^(?:FAILED +|(?:FAIL|CRASH|TIMEOUT) | *\d+/\d+ Test +#\d+: (?=.*\*\*\*[FET]))(\S+)"
-BENCHES = "core kv redis jobs lock queue cache tasks embedded services redundancy python"
+BENCHES = "core kv lock queue embedded services redundancy"
 FUZZED = ("coherence|http|kv|listener|meta|node|os|programs_quorate_backup|programs_runner_plan|"
           "programs_worker|raft|redis|resp|rpc|server|service|state|test_fuzz|verb|wal")
 PARTS = {

@@ -1,7 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 // bench kv: the key-value store over RESP, compared with Redis and etcd on the same machine in the
-// same run. All servers and the load share the machine's cores. See redis.cc for the throughput of
-// three nodes compared with Redis.
+// same run. All servers and the load share the machine's cores. See valkey.py for the throughput of
+// three nodes compared with Valkey.
+#include <pthread.h>
+#include <sched.h>
 #include <sys/epoll.h>
 #include <unistd.h>
 
@@ -9,7 +11,6 @@
 #include <array>
 #include <cstdint>
 #include <cstdio>
-#include <functional>
 #include <memory>
 #include <string>
 #include <string_view>
@@ -23,7 +24,6 @@
 #include "bench/common/benches.h"
 #include "bench/common/etcd.h"
 #include "bench/common/link.h"
-#include "bench/common/prober.h"
 #include "bench/common/report.h"
 #include "bench/common/resp_load.h"
 #include "os/clock.h"
@@ -44,7 +44,6 @@ struct SessionResult {
   uint32_t per_second = 0;
   Histogram seconds;  // latency in nanoseconds, from when the request was due
   Histogram reads;    // like `seconds`, but only of reads
-  Histogram moving;   // like `seconds`, minus the time for which the machine was suspended
 };
 
 // An open-loop load: requests are due at fixed intervals. Returns one result for each rate tried.
@@ -94,12 +93,7 @@ class Sessions {
     for (const uint32_t rate : load_.rates) {
       result_ = {};
       result_.per_second = rate;
-      asked_.clear();
-      asked_.reserve(rate * static_cast<size_t>(load_.lasts.micros() / 1'000'000 + 1));
-      Standstills standstills;
       keep_rate();
-      standstills.stop();
-      count(standstills);
       results.push_back(result_);
       const auto p999 = static_cast<int64_t>(result_.seconds.quantile(999'000));
       if (p999 > load_.p999_max.nanos()) {
@@ -119,16 +113,6 @@ class Sessions {
     bool waits = false;
     bool writes = false;
   };
-
-  void count(const Standstills& standstills) {
-    for (const Probe& probe : asked_) {
-      result_.seconds.record(probe.took);
-      if (!probe.writes) {
-        result_.reads.record(probe.took);
-      }
-      result_.moving.record(probe.took - standstills.within(probe.due, probe.due + probe.took));
-    }
-  }
 
   // Writes each session once. These writes are not measured.
   void begin_all() {
@@ -201,7 +185,11 @@ class Sessions {
     }
     session.waits = false;
     --waiting_;
-    asked_.push_back({session.due, clock_.now() - session.due, session.writes});
+    const Duration latency = clock_.now() - session.due;
+    result_.seconds.record(latency);
+    if (!session.writes) {
+      result_.reads.record(latency);
+    }
     session.answer.clear();
   }
 
@@ -211,7 +199,6 @@ class Sessions {
   std::vector<Session> all_;
   Prng prng_{7};
   size_t waiting_ = 0;
-  std::vector<Probe> asked_;
   SessionResult result_;
 };
 
@@ -223,8 +210,10 @@ std::vector<SessionResult> run_sessions(uint16_t port, const SessionLoad& load) 
   // later would inherit that setting from the main thread.
   std::thread client([&] {
     // Use a real-time priority, so that the clients do not compete with the servers for a core.
-    // Real clients would run on other machines.
-    (void)take_rank(1);
+    // Real clients would run on other machines. Without the permission, the priority stays normal.
+    sched_param priority{};
+    priority.sched_priority = 1;
+    (void)pthread_setschedparam(pthread_self(), SCHED_FIFO, &priority);
     results = Sessions(port, load).run();
   });
   client.join();
@@ -370,12 +359,10 @@ class KvBench {
     char note[320];
     std::snprintf(note, sizeof(note),
                   "%u/s evenly spaced, %u%% reads, TTL %u s; p50 %.2f ms, p99 %.2f ms; p99.9 of "
-                  "reads %.2f ms, of all requests excluding machine stalls %.2f ms; baseline "
-                  "quorum write: p99 %.2f ms, p99.9 %.2f ms",
+                  "reads %.2f ms; baseline quorum write: p99 %.2f ms, p99.9 %.2f ms",
                   stated.per_second, load.reads_percent, load.lifetime_s,
                   millis_at(stated.seconds, 500'000), millis_at(stated.seconds, 990'000),
-                  millis_at(stated.reads, 999'000), millis_at(stated.moving, 999'000),
-                  bare.p99_us / 1e3, bare.p999_us / 1e3);
+                  millis_at(stated.reads, 999'000), bare.p99_us / 1e3, bare.p999_us / 1e3);
     report_.add({"sessions_p999_ms", "10,000 sessions with a connection each, 3 nodes, p99.9",
                  millis_at(stated.seconds, 999'000), "ms", kBarMs, Better::kLower, note},
                 proof);
@@ -417,11 +404,8 @@ int run_kv(const Arguments& arguments) {
         // Start the servers first, so that they can elect and balance their leaders
         // during the measurements that do not need them.
         KvBench servers(report, arguments, directory);
-        const std::function<void()> pauses = begin_kv_pauses(report, arguments, directory);
-        run_kv_state(report, arguments);
         run_kv_reads(report, arguments, directory);
         servers.run();
-        pauses();
       });
 }
 

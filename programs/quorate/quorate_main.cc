@@ -216,7 +216,7 @@ std::vector<Topic> node_topics() {
            "run benchmarks on this machine",
            run_client<run_bench>,
            {},
-           {{"core"}, {"kv"}, {"embedded"}, {"lock"}, {"queue"}, {"cache"}, {"tasks"}},
+           {{"core"}, {"kv"}, {"embedded"}, {"lock"}, {"queue"}},
            {{"--quick", "finish within 40 seconds"},
             {"--json", "also write a JSON file"},
             {"--only", "select measurements by ID prefix"},

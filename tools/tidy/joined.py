@@ -41,7 +41,7 @@ def check(files):
         if file.is_header:
             for name in _names(file):
                 shared[name.word].add(name.space + "::")
-        elif file.is_cpp and not file.is_bench and not file.stem.endswith("_main"):
+        elif file.is_cpp and not file.stem.endswith("_main"):
             units[_unit(file)].append(file)
     for (folder, *_), sources in units.items():
         if folder != "clients/cpp/examples":  # each of them is a program

@@ -30,7 +30,7 @@ def check_file(file, table, pair_text):
     _, row = table.find(file.folder)
     if row is None or not row.pure or not file.is_cpp:
         return
-    if file.is_test or file.is_bench:
+    if file.is_test:
         return
     yield from _check_includes(file)
     code = cpp.without_comments(file.text)

@@ -57,11 +57,6 @@ class File:
         )
 
     @property
-    def is_bench(self):
-        """A microbenchmark is a separate executable, and not part of its folder's library."""
-        return self.suffix == ".cc" and self.stem.endswith("_bench")
-
-    @property
     def is_transcript(self):
         return self.suffix == ".txt" and "/testdata/" in self.path
 
