@@ -8,7 +8,7 @@
 #include "base/mutant.h"
 #include "base/prng.h"
 #include "meta/state.h"
-#include "node/replicas.h"
+#include "node/replica/replicas.h"
 
 namespace quorate::node {
 namespace {

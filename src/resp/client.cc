@@ -12,7 +12,7 @@
 namespace quorate::resp {
 namespace {
 
-// A node may throttle a write that is larger than this, in favour of other clients (node/pacer.h).
+// A node may throttle a write that is larger than this, in favour of other clients (pacer.h).
 constexpr size_t kPacedBytes = 1'000'000;
 // A reply up to this size is sent without checking the node's memory limit for unsent replies.
 constexpr size_t kSmallReplyBytes = 16 * 1024;

@@ -22,7 +22,7 @@
 #include "kv/keyspaces.h"
 #include "node/node.h"
 #include "node/placement.h"
-#include "node/spill_files.h"
+#include "node/storage/spill_files.h"
 #include "os/clock.h"
 #include "os/disk.h"
 #include "os/loop.h"

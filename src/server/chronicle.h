@@ -13,7 +13,7 @@
 #include <string_view>
 
 #include "http/admin.h"
-#include "node/context.h"
+#include "node/runtime/context.h"
 #include "server/log.h"
 
 namespace quorate::server {

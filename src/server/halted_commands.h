@@ -11,7 +11,7 @@
 
 #include "base/status.h"
 #include "env/disk.h"
-#include "node/options.h"
+#include "node/runtime/options.h"
 #include "state/batch.h"
 
 namespace quorate::server {

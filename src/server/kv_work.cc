@@ -11,7 +11,7 @@
 #include "kv/commands.h"
 #include "kv/redis_part.h"
 #include "kv/state.h"
-#include "node/pacer.h"
+#include "node/request/pacer.h"
 #include "redis/command.h"
 #include "state/decimal.h"
 #include "state/routing.h"

@@ -11,7 +11,7 @@
 #include <vector>
 
 #include "base/caller.h"
-#include "node/options.h"
+#include "node/runtime/options.h"
 
 namespace quorate::server {
 

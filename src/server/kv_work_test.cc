@@ -10,7 +10,7 @@
 
 #include "kv/api.h"
 #include "kv/state.h"
-#include "node/pacer.h"
+#include "node/request/pacer.h"
 #include "service/cache/kv_rule.h"
 
 namespace quorate::server {

@@ -13,7 +13,7 @@
 
 #include "cli/files.h"
 #include "cli/table.h"
-#include "node/crash_guard.h"
+#include "node/runtime/crash_guard.h"
 #include "os/loop.h"
 #include "os/process.h"
 #include "server/access/certificates.h"

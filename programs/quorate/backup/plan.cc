@@ -41,7 +41,7 @@ class UntilRevision final : public state::Pace {
   const uint64_t revision_;
 };
 
-// Applies the next entry exactly as a replica does (node/group_state.h).
+// Applies the next entry exactly as a replica does (node/storage/group_state.h).
 Status apply_entry(const LogEntry& entry, Rebuilt& rebuilt, state::Pace* pace = nullptr) {
   rebuilt.stamp = std::max(rebuilt.stamp, entry.at);
   const state::ApplyContext context{rebuilt.stamp, ++rebuilt.applied};

@@ -23,7 +23,7 @@
 #include "coherence/rules.h"
 #include "node/node.h"
 #include "node/placement.h"
-#include "node/spill_files.h"
+#include "node/storage/spill_files.h"
 #include "programs/sim/world/disk.h"
 #include "programs/sim/world/net.h"
 #include "programs/sim/world/plan.h"

@@ -1,0 +1,305 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "node/cache/caching.h"
+
+#include <type_traits>
+#include <utility>
+
+#include "base/limits.h"
+#include "base/prng.h"
+#include "coherence/state.h"
+
+namespace quorate::node {
+
+Caching::Caching(CachingPorts& ports, state::Proposer& proposer, const Settings& settings)
+    : ports_(ports),
+      proposer_(proposer),
+      settings_(settings),
+      holder_(settings.self),
+      home_({.lease = settings.lease,
+             .ack_timeout = settings.heartbeat,
+             .first_number = mix64(settings.incarnation)}),
+      calls_(ports, home_, settings.self,
+             [this](GroupId group, const coherence::Keepable& answer, NodeId reader) {
+               return may_keep(reader) ? fill(group, answer, reader) : coherence::Fill();
+             }) {}
+
+// ---- reads --------------------------------------------------------------------------------------
+
+void Caching::read(const coherence::Read& read, state::Done done) {
+  if (reads_state(read.query.group)) {
+    if (read.query.service == coherence::State::kService) {
+      return read_home(read.query, std::move(done));
+    }
+    state::Query query = read.query;
+    query.mode = {};
+    proposer_.query(query, std::move(done));
+    return;
+  }
+  const GroupId group = read.query.group;
+  // Read the clock now, after the request has arrived. If the cache lease is still valid at this
+  // time, no client can have seen a newer value than the cached one, so the read is linearizable.
+  const Instant now = ports_.now();
+  if (std::string answer; hit(read, answer)) {
+    done(Status(), answer, state::Origin{group, {}, {}, settings_.self});
+    return;
+  }
+  if (readers_.size() >= limits::kPendingRequestsMax) {
+    done(Status(Code::kResourceExhausted, "too many reads are waiting for a leader; retry later"),
+         {}, state::Origin{group, {}, {}, settings_.self});
+    return;
+  }
+  const coherence::Holder::ReaderId id = next_reader_++;
+  readers_.emplace(
+      id, Reader{read, std::string(read.query.body), now + read.query.timeout, std::move(done)});
+  ask(id);
+}
+
+bool Caching::hit(const coherence::Read& read, std::string& answer) {
+  const coherence::Exclusive held(settings_.exclusion);
+  const coherence::Line* const line =
+      holder_.find({read.query.group, read.line, read.region, read.query.body}, ports_.now());
+  if (line != nullptr) {
+    answer = line->answer;
+  }
+  return line != nullptr;
+}
+
+// Reads a cache value that is not replicated and exists only in the memory of the group's leader.
+// The read bypasses this node's own cache.
+void Caching::read_home(const state::Query& query, state::Done done) {
+  if (!settings_.is_on) {
+    return refuse(query.group, std::move(done));
+  }
+  ports_.fetch(query, [done = std::move(done)](const Status& status, std::string_view answer,
+                                               const state::Origin& origin) mutable {
+    const Result<coherence::Fill> fill =
+        status.ok() ? coherence::take_fill(answer) : Result<coherence::Fill>(status);
+    done(fill.status(), fill.ok() ? answer : std::string_view(), origin);
+  });
+}
+
+void Caching::refuse(GroupId group, state::Done done) {
+  done(Status(Code::kPreconditionFailed,
+              "memory-only, write_back and Redis-backed caches need consensus.lease_reads, which "
+              "is off"),
+       {}, state::Origin{group, {}, {}, settings_.self});
+}
+
+void Caching::change(const state::Query& request, state::Done done) {
+  if (settings_.is_on) {
+    ports_.change(request, std::move(done));
+  } else {
+    refuse(request.group, std::move(done));
+  }
+}
+
+void Caching::ask(coherence::Holder::ReaderId id) {
+  const Reader& reader = readers_.at(id);
+  state::Query query = reader.read.query;
+  query.body = reader.body;
+  const Instant now = ports_.now();
+  coherence::Holder::Miss miss;
+  {
+    const coherence::Exclusive held(settings_.exclusion);
+    miss = holder_.miss({query.group, reader.read.line, reader.read.region, query.body}, id, now);
+  }
+  // Concurrent misses on the same cache entry share one request to the leader.
+  if (!miss.is_new) {
+    return;
+  }
+  query.mode = {};
+  query.timeout = reader.deadline - now;
+  ports_.fetch(query,
+               [this, alive = alive_, request = miss.request](
+                   const Status& status, std::string_view answer, const state::Origin& origin) {
+                 if (*alive) {
+                   on_fetched(request, status, answer, origin);
+                 }
+               });
+}
+
+void Caching::on_fetched(coherence::Holder::RequestId request, const Status& status,
+                         std::string_view answer, const state::Origin& origin) {
+  const Result<coherence::Fill> fill =
+      status.ok() ? coherence::take_fill(answer) : Result<coherence::Fill>(status);
+  const Status outcome = fill.status();
+  coherence::Holder::Filled filled;
+  {
+    const coherence::Exclusive held(settings_.exclusion);
+    filled = fill.ok() ? holder_.filled(request, origin.node, *fill, answer, ports_.now())
+                       : holder_.failed(request);
+  }
+  const auto tell = [&](coherence::Holder::ReaderId id, const Status& said,
+                        std::string_view found) {
+    auto reader = readers_.extract(id);
+    reader.mapped().done(said, found, origin);
+  };
+  const Instant now = ports_.now();
+  // Concurrent misses share one request to the leader. Its response may be too old for readers that
+  // joined after it was sent, so retry their reads.
+  for (const coherence::Holder::ReaderId id : filled.again) {
+    if (readers_.at(id).deadline > now) {
+      ask(id);
+    } else {
+      tell(id,
+           outcome.ok() ? Status(Code::kTimeout, "no response from the leader in time") : outcome,
+           {});
+    }
+  }
+  for (const coherence::Holder::ReaderId id : filled.served) {
+    tell(id, outcome, outcome.ok() ? answer : std::string_view());
+  }
+}
+
+// ---- lines that other nodes cache ---------------------------------------------------------------
+
+coherence::Fill Caching::fill(GroupId group, const coherence::Keepable& answer, NodeId reader) {
+  const Instant now = ports_.now();
+  coherence::Fill fill;
+  // A cached response is valid only within the lease session whose number it carries. Granting a
+  // lease may start a new session, so do that first, before recording that `reader` caches the
+  // response.
+  if (!home_.is_leased(reader, now)) {
+    const std::optional<coherence::Grant> grant = home_.renew(reader, {}, now, ports_);
+    fill.lease = grant.has_value() ? grant->lease : Duration();
+  }
+  const std::optional<uint64_t> session = home_.keep(group, answer.line, reader, now);
+  if (!session.has_value()) {
+    return {};
+  }
+  fill.keep = true;
+  fill.session = *session;
+  fill.left = answer.left;
+  return fill;
+}
+
+state::Done Caching::without_keeping(state::Done done) {
+  return [done = std::move(done)](const Status& status, std::string_view answer,
+                                  const state::Origin& origin) mutable {
+    std::string filled;
+    coherence::encode(coherence::Fill(), filled);
+    filled.append(answer);
+    done(status, filled, origin);
+  };
+}
+
+// ---- values in the memory of this node ----------------------------------------------------------
+
+void Caching::handle_call(HomeCall call) {
+  calls_.submit(std::move(call));
+  send_out();
+  tell_unsaved();
+}
+
+void Caching::restart(GroupId group, Term term, Instant now) {
+  home_.end(group, now);
+  for (HomeCall& call : calls_.restart(group, term)) {
+    hand_on(std::move(call));
+  }
+  tell_unsaved();
+}
+
+void Caching::hand_on(HomeCall call) {
+  state::Query query;
+  query.group = call.group;
+  query.service = coherence::State::kService;
+  query.body = call.body;
+  query.timeout = call.deadline - ports_.now();
+  if (call.changes) {
+    return ports_.change(query, std::move(call.done));
+  }
+  // Forward the read to the new leader, and mark the response as not cacheable. That leader will
+  // not know which node originally asked, so it could not invalidate a copy cached there.
+  read_home(query, without_keeping(std::move(call.done)));
+}
+
+void Caching::tell_unsaved() {
+  if (wake_ && calls_.store().has_unsaved()) {
+    wake_();
+  }
+}
+
+void Caching::advance() {
+  if (!calls_.empty()) {
+    calls_.advance_all();
+    send_out();
+    tell_unsaved();
+  }
+}
+
+// ---- messages -----------------------------------------------------------------------------------
+
+bool Caching::on_message(NodeId from, std::string_view bytes) {
+  const Result<coherence::Message> message = coherence::decode_message(bytes);
+  if (message.ok()) {
+    handle(from, *message);
+  }
+  return message.ok();
+}
+
+void Caching::handle(NodeId from, const coherence::Message& message) {
+  if (const auto* const renew = std::get_if<coherence::Renew>(&message)) {
+    const std::optional<coherence::Grant> grant = home_.renew(from, *renew, ports_.now(), ports_);
+    if (grant.has_value()) {
+      send(from, *grant);
+    }
+  } else if (const auto* const grant = std::get_if<coherence::Grant>(&message)) {
+    const coherence::Exclusive held(settings_.exclusion);
+    holder_.granted(from, *grant);
+  } else if (const auto* const invalidation = std::get_if<coherence::Invalidation>(&message)) {
+    {
+      const coherence::Exclusive held(settings_.exclusion);
+      holder_.invalidate(from, *invalidation);
+    }
+    ++acknowledgements_;
+    send(from, coherence::Acknowledgement{invalidation->number, invalidation->group});
+  } else if (const auto* const answer = std::get_if<coherence::Acknowledgement>(&message)) {
+    home_.acknowledged(from, *answer);
+    ports_.go_on(answer->group);
+    calls_.advance(answer->group);
+    tell_unsaved();
+  }
+}
+
+// A node may cache responses of groups that it leads itself. Its messages to itself are handled
+// directly.
+void Caching::send(NodeId to, const coherence::Message& message) {
+  if (to == settings_.self) {
+    handle(to, message);
+  } else {
+    ports_.send(to, message);
+  }
+}
+
+void Caching::renew_leases() {
+  const Instant now = ports_.now();
+  std::vector<NodeId> homes;
+  {
+    const coherence::Exclusive held(settings_.exclusion);
+    homes = holder_.take_renewals(now);
+  }
+  for (const NodeId home : homes) {
+    send(home, coherence::Renew{now});
+  }
+}
+
+void Caching::send_out() {
+  for (const coherence::Home::Sending& sending : home_.take_sendings()) {
+    send(sending.to, sending.invalidation);
+  }
+}
+
+coherence::NodeStats Caching::stats() const {
+  coherence::NodeStats stats;
+  {
+    const coherence::Exclusive held(settings_.exclusion);
+    stats.regions = holder_.stats(ports_.now());
+  }
+  calls_.store().add_stats(stats.regions);
+  stats.home = home_.stats();
+  stats.acknowledgements = acknowledgements_;
+  stats.lost_writes = calls_.store().lost_writes();
+  return stats;
+}
+
+}  // namespace quorate::node

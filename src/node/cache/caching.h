@@ -1,0 +1,144 @@
+// SPDX-License-Identifier: Apache-2.0
+// Caching: this node's part in the cache protocol (docs/internals/cache.md). It drives two state
+// machines that do no I/O, the Holder and the Home. The Holder stores the responses that this node
+// has cached ("lines"). The Home tracks, for the groups that this node leads, which other nodes
+// have cached what.
+//
+//   read() --> Holder --hit--> done
+//                |
+//               miss --> fetch: a query to the leader --> Queries::serve() --> fill()
+//                                                              |
+//   done <-- Holder <------------- Fill header + response <----+
+//
+// A group's leader asks its Home to invalidate cached copies before it proposes a write
+// (cache_gate.h). The cache can also hold values that are not replicated ("unlogged"). These exist
+// only in the memory of their group's leader (home_calls.h).
+#pragma once
+
+#include <cstdint>
+#include <memory>
+#include <string>
+#include <string_view>
+#include <unordered_map>
+
+#include "base/ids.h"
+#include "base/time.h"
+#include "coherence/front.h"
+#include "coherence/holder.h"
+#include "coherence/home.h"
+#include "coherence/lines.h"
+#include "coherence/messages.h"
+#include "node/cache/home_calls.h"
+#include "state/proposer.h"
+
+namespace quorate::node {
+
+class Caching final : public coherence::Front {
+ public:
+  struct Settings {
+    NodeId self;
+    Duration lease;
+    Duration heartbeat;
+    uint64_t incarnation;
+    bool is_on;  // if false, this node caches nothing and lets no other node cache its responses
+    // The lock that protects the cache if other threads call hit(); otherwise null. A node normally
+    // does not cache data of the groups that it leads, because it can read their state machines.
+    // Other threads must not read a state machine. So if this lock is set, the node also caches
+    // data of the groups that it leads.
+    coherence::Exclusion* exclusion = nullptr;
+  };
+
+  Caching(CachingPorts& ports, state::Proposer& proposer, const Settings& settings);
+  ~Caching() override { *alive_ = false; }
+  Caching(const Caching&) = delete;
+  Caching& operator=(const Caching&) = delete;
+
+  // ---- coherence::Front -----------------------------------------------------------------------
+  void read(const coherence::Read& read, state::Done done) override;
+  [[nodiscard]] bool hit(const coherence::Read& read, std::string& answer) override;
+  void change(const state::Query& request, state::Done done) override;
+  [[nodiscard]] coherence::HomeStore& store() override { return calls_.store(); }
+  void on_unsaved(UniqueFunction<void()> wake) override { wake_ = std::move(wake); }
+  void set_region(uint32_t region, const coherence::RegionOptions& options) override {
+    const coherence::Exclusive held(settings_.exclusion);
+    holder_.set_region(region, options);
+  }
+  [[nodiscard]] bool holds(coherence::LineId line) const override {
+    const coherence::Exclusive held(settings_.exclusion);
+    return holder_.holds(line, ports_.now());
+  }
+  [[nodiscard]] coherence::NodeStats stats() const override;
+
+  // ---- for the node ---------------------------------------------------------------------------
+  [[nodiscard]] bool is_on() const { return settings_.is_on; }
+  [[nodiscard]] Duration lease() const { return settings_.lease; }
+  [[nodiscard]] coherence::Home& home() { return home_; }
+  // True if `reader` may cache responses of groups that this node leads.
+  [[nodiscard]] bool may_keep(NodeId reader) const {
+    return settings_.is_on && (reader != settings_.self || settings_.exclusion != nullptr);
+  }
+  // Records that the node `reader` will cache a response, and returns how long it may keep the
+  // response. REQUIRES: the response was read from committed state, this node leads the group under
+  // a valid lease, and the group's writes invalidate cached copies (Home::watches()).
+  [[nodiscard]] coherence::Fill fill(GroupId group, const coherence::Keepable& answer,
+                                     NodeId reader);
+  // Wraps `done` for a read that is forwarded to another leader. The wrapper marks the response as
+  // not cacheable: that leader does not know which node asked, and so could not invalidate that
+  // node's cached copy.
+  [[nodiscard]] static state::Done without_keeping(state::Done done);
+  // Returns false if the message cannot be decoded.
+  [[nodiscard]] bool on_message(NodeId from, std::string_view bytes);
+  // Serves a request for a cache value that is not replicated and exists only in this node's
+  // memory. REQUIRES: this node leads the group.
+  void handle_call(HomeCall call);
+  // Called when this node becomes the leader of the group in `term`. A zero `term` means that it
+  // has lost the leadership.
+  void restart(GroupId group, Term term, Instant now);
+  // Retries the requests that handle_call() could not finish yet. Called on every tick, because a
+  // request may be waiting for a cache lease to expire.
+  void advance();
+  [[nodiscard]] bool has_calls() const { return !calls_.empty(); }
+  // Renews this node's cache leases with the leaders from which it has cached responses. Called
+  // once per heartbeat interval.
+  void renew_leases();
+  // Sends the cache invalidations that home_ has queued.
+  void send_out();
+
+ private:
+  // A caller that waits for a response, with everything needed to retry its read.
+  struct Reader {
+    coherence::Read read;
+    std::string body;
+    Instant deadline;
+    state::Done done;
+  };
+
+  // True if reads bypass the cache: caching is off, or this node leads the group and can read its
+  // state machine directly.
+  [[nodiscard]] bool reads_state(GroupId group) const {
+    return !settings_.is_on || (settings_.exclusion == nullptr && ports_.leads(group));
+  }
+  void handle(NodeId from, const coherence::Message& message);
+  void send(NodeId to, const coherence::Message& message);
+  void tell_unsaved();
+  void hand_on(HomeCall call);
+  void read_home(const state::Query& query, state::Done done);
+  void refuse(GroupId group, state::Done done);
+  void ask(coherence::Holder::ReaderId id);
+  void on_fetched(coherence::Holder::RequestId request, const Status& status,
+                  std::string_view answer, const state::Origin& origin);
+
+  CachingPorts& ports_;
+  state::Proposer& proposer_;
+  const Settings settings_;
+  coherence::Holder holder_;
+  coherence::Home home_;
+  HomeCalls calls_;
+  UniqueFunction<void()> wake_;
+  std::unordered_map<coherence::Holder::ReaderId, Reader> readers_;
+  coherence::Holder::ReaderId next_reader_ = 1;
+  uint64_t acknowledgements_ = 0;
+  std::shared_ptr<bool> alive_ = std::make_shared<bool>(true);
+};
+
+}  // namespace quorate::node

@@ -1,0 +1,61 @@
+// SPDX-License-Identifier: Apache-2.0
+// Tests of a leadership transfer while the leader has cached values that are not saved yet.
+#include "node/cache/node_cache.h"
+
+#include <gtest/gtest.h>
+
+#include <vector>
+
+namespace quorate::node {
+namespace {
+
+constexpr GroupId kMoved(3);
+constexpr NodeId kHeir(2);
+using Step = Handover::Step;
+
+class HandoverTest : public ::testing::Test {
+ protected:
+  HandoverTest() {
+    store.begin(kMoved, 1, Stamp());
+    write();
+  }
+  void write() {
+    const coherence::HomeRequest put{
+        .verb = coherence::HomeRequest::Verb::kPut, .region = 7, .key = "k", .unsaved_of = "later"};
+    ASSERT_TRUE(store.apply(kMoved, put, Stamp::from_millis(1'000)).is_done);
+  }
+  void save() {
+    for (const coherence::HomeStore::Unsaved& unsaved : store.take_unsaved(7, Stamp::never(), 10)) {
+      store.saved(unsaved, coherence::HomeStore::Saving::kSaved);
+    }
+  }
+  Step begin() { return handover.begin(store, kMoved, kHeir, now); }
+  NodeId tick() { return handover.tick(store, kMoved, now); }
+
+  coherence::HomeStore store;
+  Handover handover;
+  Instant now = Instant() + Duration::seconds(100);
+};
+
+TEST_F(HandoverTest, the_heir_leads_once_everything_is_saved) {
+  EXPECT_EQ(begin(), Step::kSaving);
+  EXPECT_EQ(tick(), NodeId());
+  EXPECT_EQ(begin(), Step::kSaving) << "asked again";
+  save();
+  EXPECT_EQ(tick(), kHeir);
+  EXPECT_EQ(tick(), NodeId()) << "it is said once";
+  EXPECT_EQ(begin(), Step::kReady);
+}
+
+TEST_F(HandoverTest, a_group_stays_while_its_values_cannot_be_saved) {
+  EXPECT_EQ(begin(), Step::kSaving);
+  now = now + Handover::kTimeout;
+  EXPECT_EQ(tick(), NodeId());
+  EXPECT_FALSE(handover.is_saving());
+  EXPECT_EQ(begin(), Step::kRefused);
+  now = now + Handover::kPause;
+  EXPECT_EQ(begin(), Step::kSaving);
+}
+
+}  // namespace
+}  // namespace quorate::node

@@ -1,0 +1,121 @@
+// SPDX-License-Identifier: Apache-2.0
+// NodeCache: connects the cache protocol (caching.h) to a real node. It implements the functions
+// that the protocol needs from the node (CachingPorts), and creates each group's CacheGate, which
+// delays a write until no node can serve the old value from its cache.
+#pragma once
+
+#include <cstdint>
+#include <memory>
+#include <utility>
+
+#include "base/ids.h"
+#include "base/time.h"
+#include "coherence/home_store.h"
+#include "node/cache/caching.h"
+#include "node/cache/home_calls.h"
+#include "node/runtime/context.h"
+#include "node/serving/cache_gate.h"
+
+namespace quorate::node {
+
+// Handover: saves the unsaved values of a group's write-back caches before a leadership transfer,
+// because no other node has these values (service/cache/savings.h).
+//
+//   begin() --> nothing to save ------------------------------> the transfer begins
+//      \-----> all write-backs are due at once --> tick(): all is saved ----^
+//                                              \--> timeout: this node remains the leader
+//
+// After a timeout, further transfers of the group are rejected for kPause.
+class Handover {
+ public:
+  static constexpr Duration kTimeout = Duration::seconds(2);
+  // How long to wait after a failed handover before the next attempt. The wait is long because each
+  // attempt may block writes to the cache.
+  static constexpr Duration kPause = Duration::seconds(30);
+
+  enum class Step : uint8_t { kReady, kSaving, kRefused };
+
+  // Starts saving the group's write-back caches before the leadership moves to `heir`. REQUIRES:
+  // this node leads the group.
+  [[nodiscard]] Step begin(coherence::HomeStore& store, GroupId group, NodeId heir, Instant now) {
+    if (store.unsaved(group) == 0) {
+      return Step::kReady;
+    }
+    if (is_saving()) {
+      return Step::kSaving;
+    }
+    if (now < again_) {
+      return Step::kRefused;
+    }
+    store.hand_over(group, true);
+    heir_ = heir;
+    until_ = now + kTimeout;
+    return Step::kSaving;
+  }
+
+  // Returns the next leader once the group's write-back caches have no unsaved values, so that the
+  // leadership transfer can begin. Returns zero until then, and after a timeout.
+  [[nodiscard]] NodeId tick(const coherence::HomeStore& store, GroupId group, Instant now) {
+    if (is_saving() && store.unsaved(group) == 0) {
+      return std::exchange(heir_, NodeId());
+    }
+    if (is_saving() && now >= until_) {
+      heir_ = NodeId();
+      again_ = now + kPause;
+    }
+    return {};
+  }
+
+  [[nodiscard]] bool is_saving() const { return !heir_.none(); }
+  // Called when this node loses the leadership.
+  void end() { heir_ = NodeId(); }
+
+ private:
+  NodeId heir_;
+  Instant until_;
+  Instant again_;
+};
+
+class Group;
+class PeerOutboxes;
+class Replicas;
+class Requests;
+class Turns;
+
+class NodeCache final : private CachingPorts {
+ public:
+  struct Parts {
+    Replicas& replicas;
+    Requests& requests;
+    PeerOutboxes& outboxes;
+    Turns& turns;
+    const Status& failure;  // the node's fatal disk error, if it has had one
+  };
+
+  NodeCache(Context& context, const Parts& parts, state::Proposer& proposer,
+            const state::Registry& registry, uint64_t incarnation);
+
+  // Creates the gate that delays the writes of `group` until cached copies are invalidated. The
+  // group's constructor calls this function, which therefore must not use the group yet.
+  [[nodiscard]] std::unique_ptr<CacheGate> make_gate(Group& group);
+  [[nodiscard]] Caching& protocol() { return caching_; }
+
+ private:
+  bool is_certain(GroupId id) override;
+  void send(NodeId peer, const coherence::Message& message) override;
+  void fetch(const state::Query& query, state::Done done) override;
+  void change(const state::Query& request, state::Done done) override;
+  void go_on(GroupId id) override;
+  bool leads(GroupId id) const override;
+  bool knows_earlier_leaders(GroupId id) override;
+  bool may_be_kept(GroupId id) override;
+  coherence::Place place_of(GroupId id, uint32_t region) const override;
+  Instant now() const override { return context_.clock.now(); }
+  Stamp wall() const override { return context_.clock.wall(); }
+
+  Context& context_;
+  const Parts parts_;
+  Caching caching_;
+};
+
+}  // namespace quorate::node

@@ -1,0 +1,322 @@
+// SPDX-License-Identifier: Apache-2.0
+// Group: one replica on this node. It drives raft::Node and the GroupMachine, which do no I/O
+// themselves. Its components (GroupLog, GroupState, Writes, Queries, Expiry) own the state, and the
+// Group passes events between them.
+//
+//   commands --> Writes ---\                 /--> messages (PeerOutboxes)
+//   messages ---------------+--> GroupLog --+---> entries (WAL) --> on_persisted() --> messages
+//   time ------> Expiry ---/                 \--> commit --> GroupState --> answers, Queries
+//
+// Everything runs on the node's event loop. Inputs only mark the group as dirty; work() then runs
+// once per iteration of the loop (a "turn") and does all pending work. A callback may re-enter with
+// a new proposal or query, so the group's state must be consistent before each callback.
+#pragma once
+
+#include <cstdint>
+#include <memory>
+#include <optional>
+#include <span>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "base/function.h"
+#include "base/ids.h"
+#include "base/status.h"
+#include "node/replica/snapshots.h"
+#include "node/runtime/crash_guard.h"
+#include "node/runtime/ticks.h"
+#include "node/serving/cache_gate.h"
+#include "node/serving/expiry.h"
+#include "node/serving/queries.h"
+#include "node/serving/writes.h"
+#include "node/storage/group_log.h"
+#include "node/storage/group_state.h"
+#include "raft/node.h"
+#include "raft/types.h"
+
+namespace quorate::node {
+
+// A copy of a replica's status, for status pages, metrics and invariant checks.
+
+struct GroupView {
+  GroupId group;
+  raft::Role role = raft::Role::kFollower;
+  Term term;
+  NodeId leader;
+  Index commit;
+  Index applied;
+  Index last;
+  Index first;
+  uint64_t digest = 0;  // zero while an entry is partly applied or a command is paused
+  bool quiet = false;
+  bool holes = false;
+  bool halted = false;  // the replica has stopped applying its log because of an error
+  size_t pending = 0;
+  size_t machine_bytes = 0;
+  raft::Config config;
+  Index config_index;
+  std::vector<raft::PeerView> peers;  // on the leader only
+};
+
+// A long command, such as a script, that has paused to let the event loop run and still blocks its
+// group.
+struct PausedCommand {
+  Instant since;
+  state::BatchCommand command;  // its body is valid only until the event loop continues
+};
+
+// StateCheck: followers compare their state with their leader's, about once a second.
+//
+// Equal logs produce equal states, so the check finds nothing in a healthy cluster. It detects
+// disks that were rolled back to an older copy. A group that has lost entries may elect a leader in
+// a term that it has used before. The new entries then have the same index and term as the lost
+// ones, so Raft cannot tell them apart. Only the resulting state differs.
+//
+// If a replica's state has never matched the leader's since startup, the two logs have diverged in
+// this way, and the replica is replaced. If a replica matched earlier and differs now, the cause is
+// a memory error or a bug. It is unknown which state is right, so the mismatch is only reported.
+//
+//   mark = term varint, last index varint, applied index varint, digest u64
+
+// The digest of the leader's state at index `applied`. The leader's log ends at `last`.
+struct StateMark {
+  Term term;
+  Index last;
+  Index applied;
+  uint64_t digest = 0;
+};
+
+[[nodiscard]] std::string encode(const StateMark& mark);
+[[nodiscard]] bool decode(std::string_view bytes, StateMark& mark);
+
+class StateCheck {
+ public:
+  enum class Verdict : uint8_t { kEqual, kOtherHistory, kMismatch };
+
+  // `recovered` is the commit index that the replica found on disk at startup. The log of any later
+  // leader must be at least that long; expect() uses this to detect lost entries.
+  explicit StateCheck(Index recovered) : recovered_(recovered) {}
+
+  // ---- leader -----------------------------------------------------------------------------------
+  // Returns true if the leader should now send its digest (a StateMark) to a follower, because the
+  // state has changed or because repeat() was called.
+  [[nodiscard]] bool is_due(Index applied);
+  // Makes the leader send its digest a few more times even if the state is unchanged, because a
+  // follower may have restarted.
+  void repeat() { repeats_ = kRepeats; }
+
+  // ---- follower ---------------------------------------------------------------------------------
+  // Saves the leader's digest, to be compared when this replica has applied the same index. Returns
+  // false if the leader has lost committed entries: its log ends before the commit index that this
+  // replica found on disk at startup.
+  [[nodiscard]] bool expect(const StateMark& mark);
+  [[nodiscard]] bool waits_for(Index applied) const { return expected_.applied == applied; }
+  // Compares `digest` with the leader's digest that expect() has saved. REQUIRES: waits_for() is
+  // true for the digest's index.
+  [[nodiscard]] Verdict judge(uint64_t digest);
+
+ private:
+  static constexpr int kRepeats = 5;
+
+  const Index recovered_;
+  Index told_;
+  int repeats_ = kRepeats;
+  StateMark expected_;  // `applied` is zero if no mark is pending
+  bool was_equal_ = false;
+};
+
+// The initial state of a replica: its recovered log, and the state machine and timestamp restored
+// from the snapshot that precedes this log.
+struct ReplicaState {
+  raft::Restored log;
+  std::unique_ptr<state::GroupMachine> machine;
+  Stamp stamp;
+};
+
+class Group final : public Ticked, private SnapshotInstaller::Owner {
+ public:
+  // Receives the events that concern more than this group.
+  class Owner {
+   public:
+    // Called when the role, leader, term or configuration of the group has changed.
+    virtual void on_group_changed(Group& group) = 0;
+    // Called if the group's leader lacks entries that this replica has committed.
+    virtual void on_diverged(Group& group) = 0;
+    virtual void on_halted(GroupId id, const std::string& why) = 0;
+
+   protected:
+    ~Owner() = default;
+  };
+  // References to the rest of the node. Each component of the group receives only the references
+  // that it needs.
+  struct Wiring {
+    Owner& owner;
+    GroupLog::Parts log;
+    Turns& turns;
+    const Peers& peers;
+    Requests& requests;
+    UniqueFunction<std::unique_ptr<CacheGate>(Group&)> make_gate;
+  };
+
+  Group(GroupId id, uint64_t birth, const raft::Options& options, ReplicaState state,
+        Wiring wiring);
+  ~Group() override;
+
+  // ---- inputs -----------------------------------------------------------------------------------
+  void step(raft::Message&& message, Instant now);
+  void step(const raft::SingleAppend& append, NodeId from, Instant now);
+  void step(const raft::Acknowledgement& answer, NodeId from, Instant now);
+  void on_persisted(const raft::PersistPoint& point, std::span<const raft::Message> after,
+                    Instant now);
+  void query(WaitingRead read, state::ReadMode mode);
+  // Clients send heartbeats to keep their leases alive, such as that of a lock owner. This renews
+  // the leases listed in a heartbeat, and answers it like a linearizable query. REQUIRES: leads().
+  void heartbeat(WaitingRead beat);
+  [[nodiscard]] Status propose_config(const raft::ConfigChange& change);
+  // Both functions transfer the leadership. transfer() first saves the unsaved values of write-back
+  // caches, which no other node has; if the backing store does not respond, this node remains the
+  // leader. transfer_at_once() skips that step.
+  [[nodiscard]] Status transfer(NodeId target);
+  [[nodiscard]] Status transfer_at_once(NodeId target);
+  void wake(Instant now);
+  // Retries a write that cannot be proposed until other nodes have dropped the affected values from
+  // their caches (cache_gate.h). Called, for example, when a node acknowledges an invalidation.
+  void go_on();
+  void on_link(NodeId peer, bool up, Instant now);
+  // Stops applying the log and serving requests; see GroupState::is_halted(). `why` is a message
+  // for the operator.
+  void halt(const std::string& why);
+  // A replica halts at a log entry that has crashed the node, to avoid a crash loop. This resumes
+  // the replica if its automatic retry is due or its skip is confirmed, and returns true if it did.
+  [[nodiscard]] bool retry_after_crashes(Instant now);
+  // Succeeds only if this node has never completed the command, and no former member of the group
+  // can have. The message of an error has this node as its implicit subject.
+  [[nodiscard]] Status check_never_completed(const CommandId& command) const;
+  // Takes a snapshot soon, so that the log before it can be dropped.
+  void request_snapshot();
+  // Starts a snapshot now, if that is possible. Returns true if the group is writing one.
+  [[nodiscard]] bool start_snapshot();
+  [[nodiscard]] bool is_snapshotting() const { return taker_.busy(); }
+  // Fails all waiting requests. Called before the replica is destroyed.
+  void abandon();
+
+  // On a leader, returns the state digest that followers compare with their own (see StateCheck),
+  // or nothing if no comparison is due.
+  [[nodiscard]] std::optional<StateMark> state_mark();
+  void repeat_state_mark() { state_check_.repeat(); }
+  void on_state_mark(const StateMark& mark, NodeId from);
+
+  // ---- time -------------------------------------------------------------------------------------
+  void tick(Instant now) override;
+  [[nodiscard]] bool wants_ticks() const override;
+  [[nodiscard]] Instant next_tick(Instant now) const override;
+
+  // ---- the turn ---------------------------------------------------------------------------------
+  // Proposes the waiting batches and handles Raft's output, but applies nothing.
+  void work(Instant now);
+  // True if apply_committed() would do anything.
+  [[nodiscard]] bool wants_settle(Instant now) const;
+  // Applies committed entries and responds to callers. Returns true if work remains for the next
+  // iteration of the event loop.
+  [[nodiscard]] bool apply_committed(Instant now);
+  // Returns true if apply_committed() may be postponed to the next iteration of the event loop, in
+  // favour of work that other nodes wait for. It returns true at most twice in a row.
+  [[nodiscard]] bool may_settle_later();
+  // fetch_ahead() prefetches the memory that work() and apply_committed() will use. That memory is
+  // reached through chains of pointers, and a pointer must be fetched before its target can be. So
+  // the function is called with the steps 0 to 6, with other work in between.
+  static constexpr int kFetchSteps = 7;
+  static constexpr int kFetchToApply = 2;  // the first step that prefetches for apply_committed()
+  void fetch_ahead(int step);
+  bool waits = false;  // set by Turns while the group's proposals are held back
+
+  // ---- parts and views --------------------------------------------------------------------------
+  [[nodiscard]] GroupLog& log() { return log_; }
+  [[nodiscard]] Writes& writes() { return writes_; }
+  [[nodiscard]] Queries& queries() { return queries_; }
+  [[nodiscard]] CacheGate& cache_gate() { return *gate_; }
+  [[nodiscard]] const GroupState& state() const { return state_; }
+  [[nodiscard]] const CrashGuard& crash_guard() const { return guard_; }
+  [[nodiscard]] GroupId id() const { return log_.id(); }
+  [[nodiscard]] const raft::Node& raft() const { return log_.raft(); }
+  [[nodiscard]] const state::GroupMachine& machine() const { return state_.machine(); }
+  // Returns false if this replica knows that the request must not make its node unready
+  // (timeouts.h). If the timeout may be self-inflicted, only the leader's `true` is final.
+  [[nodiscard]] bool counts_timeout(const TimedOutRequest& request) const;
+  [[nodiscard]] bool leads() const { return log_.leads(); }
+  [[nodiscard]] Index applied() const { return state_.applied(); }
+  [[nodiscard]] GroupView view() const;
+  [[nodiscard]] std::optional<PausedCommand> paused_command() const;
+
+ private:
+  void step_from(NodeId from, raft::Message message, Instant now);
+  void after_step();
+  [[nodiscard]] bool wants_compaction() const;
+  void handle_readys(Instant now);
+  void handle(raft::Ready& ready, Instant now);
+  [[nodiscard]] bool apply(Instant now);
+  [[nodiscard]] bool apply_entry(const raft::Entry& entry);
+  [[nodiscard]] Status apply_watched(const raft::Entry& entry, state::AnswerSink* proposers);
+  [[nodiscard]] Status skip_command(const raft::Entry& entry);
+  // Halts the replica if the entry must not be applied now, and returns true if it did.
+  [[nodiscard]] bool halt_before(const raft::Entry& entry);
+  void learn_completion_mark(Instant now);
+  void halt_after_crashes(const raft::Entry& entry);
+  void compare_state();
+  void stop_work() override;
+  void on_restored(const raft::SnapshotMeta& meta, Stamp stamp, const Status& restored) override;
+  [[nodiscard]] size_t pending() const {
+    return writes_.pending() + queries_.pending() + expiry_.beats().size();
+  }
+
+  Context& context_;
+  Owner& owner_;
+  Turns& turns_;
+  Storage& storage_;
+  Requests& requests_;
+  GroupLog log_;
+  GroupState state_;
+  CrashGuard guard_;
+  const std::unique_ptr<CacheGate> gate_;
+  Expiry expiry_;
+  Queries queries_;
+  Writes writes_;
+  StateCheck state_check_;
+  Instant ticked_at_;
+  // The state machine's wake_count() when it was last checked. If the count has changed, an applied
+  // entry may unblock clients that are waiting on other nodes.
+  uint64_t wake_count_ = 0;
+  uint64_t fetch_hint_ = 0;  // passed from one step of fetch_ahead() to the next
+  int settle_waits_ = 0;     // how many times in a row apply_committed() has been postponed
+
+  // The members from here on are rarely used, so fetch_ahead() does not prefetch them.
+  SnapshotTaker taker_;
+  SnapshotSender sender_;
+  SnapshotInstaller installer_;
+  Instant role_changed_at_;  // when the role, the leader or the term last changed
+};
+
+// ---- prefetching ------------------------------------------------------------------------------
+
+// With fewer groups than this, all of them stay in the CPU caches, so prefetching gains nothing.
+inline constexpr size_t kWorthFetching = 32;
+
+// Called while group `i` of `count` is processed, to prefetch the groups a few positions ahead.
+// `at(n)` must return the n-th group, or null.
+template <class At>
+void prefetch_for_work(size_t count, size_t i, const At& at) {
+  constexpr size_t kNear = 3;
+  constexpr size_t kFar = 6;
+  if (count < kWorthFetching) {
+    return;
+  }
+  if (Group* const far = i + kFar < count ? at(i + kFar) : nullptr; far != nullptr) {
+    far->fetch_ahead(0);
+  }
+  if (Group* const near = i + kNear < count ? at(i + kNear) : nullptr; near != nullptr) {
+    near->fetch_ahead(1);
+  }
+}
+
+}  // namespace quorate::node

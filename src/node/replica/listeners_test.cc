@@ -1,0 +1,41 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "node/replica/turns.h"
+
+#include <gtest/gtest.h>
+
+#include "base/ids.h"
+
+namespace quorate::node {
+namespace {
+
+TEST(listeners, an_occupied_group_is_reported_later_and_a_change_waits_for_an_observer) {
+  struct : state::AppliedListener {
+    void on_applied(GroupId id) override { seen += std::to_string(id.value()); }
+    std::string seen;
+  } listener;
+  Listeners listeners;
+  listeners.add(listener);
+  listeners.note_applied(GroupId(1));
+  listeners.note_applied(GroupId(2));
+  listeners.note_changed(GroupId(3));
+  listeners.notify([](GroupId id) { return id == GroupId(1); });
+  EXPECT_EQ(listener.seen, "2");
+  listeners.set_observer([&listener](GroupId id) { listener.on_applied(id); });
+  for (int turn = 0; turn < 3; ++turn) {
+    listeners.notify([](GroupId) { return false; });
+  }
+  EXPECT_EQ(listener.seen, "213");
+}
+
+TEST(listeners, the_size_is_reported_in_the_order_of_registration) {
+  Listeners listeners;
+  const int owners[2] = {};
+  std::vector<int> called;
+  listeners.on_size(&owners[1], [&] { called.push_back(1); });
+  listeners.on_size(&owners[0], [&] { called.push_back(0); });
+  listeners.notify_of_size();
+  EXPECT_EQ(called, (std::vector<int>{1, 0}));
+}
+
+}  // namespace
+}  // namespace quorate::node

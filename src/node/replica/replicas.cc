@@ -1,0 +1,943 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "node/replica/replicas.h"
+
+#include <algorithm>
+#include <map>
+
+#include "base/hash.h"
+#include "base/limits.h"
+#include "base/prng.h"
+#include "meta/placement.h"
+#include "node/replica/turns.h"
+#include "node/runtime/peers.h"
+#include "node/storage/storage.h"
+#include "raft/config_change.h"
+
+namespace quorate::node {
+namespace {
+
+// kLinkBytesMax limits the unacknowledged bytes sent to one peer. The limit is divided among all
+// groups, but each group gets at least kGroupBytesMin. A gigabit link sends kLinkBytesMax in 0.1 s,
+// so large values cannot delay heartbeats long enough to depose a leader.
+constexpr size_t kLinkBytesMax = 12 * 1024 * 1024;
+constexpr size_t kGroupBytesMin = 256 * 1024;
+
+// The head start of a new group's intended leader, in points of election priority. It makes the
+// other replicas wait longer before they campaign. The intended leader then has time for a second
+// attempt, which it may need if not all nodes are up yet.
+constexpr int kHeadStart = 4;
+
+constexpr Duration kMarksEvery = Duration::seconds(1);
+
+// A node gives up its leaderships if its flushes stay kSlowDiskFactor times slower than a peer's
+// for the duration kSlowDiskLasts. The wait lets the peers report their own latency, so that no
+// leader moves if all disks become slow together.
+constexpr int64_t kSlowDiskFactor = 4;
+constexpr Duration kSlowDiskLasts = Duration::seconds(1);
+// The same wait for a node that reaches fewer nodes than a peer does. In a large cluster, it takes
+// some seconds until all nodes have noticed a crash and reported it.
+constexpr Duration kBrokenLinkLasts = Duration::seconds(5);
+
+// After this node's replica has halted, the other replicas get this many election timeouts to elect
+// a leader. If they elect none, the whole group is reported as halted.
+constexpr int kTakeOverTimeouts = 4;
+
+// A replica that has diverged from its leader is replaced by an empty replica. The node's status
+// reports this for at least this long, so that a polling client notices the data loss.
+constexpr Duration kReplacedShown = Duration::seconds(10);
+
+}  // namespace
+
+void Replicas::create(std::span<const GroupId> wanted) {
+  std::vector<GroupId> missing;
+  for (const GroupId id : wanted) {
+    make_room(id.value());
+    if (slots_[id.value()].group == nullptr) {
+      missing.push_back(id);
+    }
+  }
+  // This node may once have had a replica of the same group, and has forgotten its votes and its
+  // log. So each new replica is first marked on disk as "suspect", which bars it from voting until
+  // a leader has brought it up to date. If the mark cannot be stored, or the cluster is still
+  // bootstrapping, nothing is created and the caller retries.
+  if (parts_.founding.is_pending() || !parts_.storage.set_suspects(missing, true).ok()) {
+    return;
+  }
+  for (const GroupId id : missing) {
+    raft::Restored empty;
+    empty.tail_suspect = true;
+    parts_.turns.mark_dirty(add(id, {std::move(empty), new_machine(id), Stamp()}));
+  }
+}
+
+void Replicas::destroy(GroupId id) {
+  Slot& slot = slots_[id.value()];
+  if (slot.group == nullptr) {
+    return;
+  }
+  Group* const gone = slot.group.get();
+  // Take the waiting reads out of the replica. on_destroyed() below forwards them to other nodes,
+  // which must happen after the replica is gone.
+  std::vector<WaitingRead> reads = gone->queries().take_all_to_forward();
+  gone->abandon();
+  gone->cache_gate().close(context_.now);
+  parts_.turns.forget(*gone);
+  slot.group.reset();
+  leaderless_.erase(id);
+  halted_.erase(id);
+  replaying_.erase(id);
+  parts_.host.on_destroyed(id, std::move(reads));
+  parts_.storage.wal().remove_group(id);
+  parts_.storage.retention().forget(id);
+  parts_.storage.snapshots().remove_group(id);
+  // The identity file may mark this replica as suspect (barred from voting). That mark must stay
+  // until the removal is durable, because a crash before then would bring the replica back. So
+  // trust_recovered() clears the mark only after this flush. Clearing it late does no harm.
+  parts_.storage.wal().flush([this, id, birth = slot.birth, alive = alive_](const Status& status) {
+    if (*alive && status.ok()) {
+      gone_.emplace_back(id, birth);
+    }
+  });
+  parts_.turns.schedule();
+}
+
+Group& Replicas::add(GroupId id, ReplicaState state) {
+  Slot& slot = slots_[id.value()];
+  ASSERT(slot.group == nullptr, "this node already has a replica of the group");
+  slot.birth = ++births_;
+  slot.group = parts_.host.make_group(id, slot.birth, raft_options(id), std::move(state));
+  for (const NodeId peer : parts_.peers.all()) {
+    if (!parts_.peers.is_linked(peer)) {
+      slot.group->on_link(peer, false, context_.now);
+    }
+  }
+  retime(*slot.group);
+  leaderless_[id] = Instant();
+  replaying_[id] = slot.group->raft().last_index();
+  parts_.ticks.activate(*slot.group);
+  return *slot.group;
+}
+
+raft::Options Replicas::raft_options(GroupId id) const {
+  raft::Options result = context_.options.raft;
+  result.id = context_.options.id;
+  result.cached_bytes_max =
+      std::min(result.cached_bytes_max,
+               limits::kEntryCacheBytesMax / (parts_.storage.identity().groups + 1));
+  // Limit each group's data in flight: all groups share one link, and heartbeats queue behind it.
+  result.inflight_bytes_max =
+      std::min(result.inflight_bytes_max,
+               std::max(kLinkBytesMax / (parts_.storage.identity().groups + 1), kGroupBytesMin));
+  result.seed =
+      mix64(context_.options.seed ^ (uint64_t{id.value()} << 32) ^ context_.options.id.value());
+  // A new or rebuilt replica has no skip file, so it would apply the command.
+  for (const Skip& skip : context_.skips) {
+    if (skip.command.group == id) {
+      result.withheld.push_back(skip.command.index);
+    }
+  }
+  return result;
+}
+
+// ---- founding -----------------------------------------------------------------------------------
+
+bool Replicas::has_replicas() const {
+  return std::ranges::any_of(slots_, [](const Slot& slot) { return slot.group != nullptr; });
+}
+
+void Replicas::destroy_all() {
+  for (const GroupId id : ids()) {
+    destroy(id);
+  }
+}
+
+bool Replicas::join() {
+  create(GroupId(0));
+  parts_.turns.schedule();
+  return find(GroupId(0)) != nullptr;
+}
+
+// Creates the groups of a new cluster. Each founding replica writes the same first entry, the
+// configuration of index 1 in term 1, as if a leader of term 1 had sent and committed it. So the
+// replicas agree without exchanging any message.
+void Replicas::found(bool is_late) {
+  // The meta group's Bootstrap command computes the same placement from the same input, so the
+  // replicas start out where the cluster map wants them.
+  meta::PlacementRules rules;
+  rules.seed = parts_.storage.identity().cluster_id;
+  rules.replication = context_.options.replication_factor;
+  for (const Peer& peer : context_.options.initial) {
+    rules.nodes.push_back({peer.id});
+  }
+  std::sort(rules.nodes.begin(), rules.nodes.end(),
+            [](const auto& a, const auto& b) { return a.node < b.node; });
+  const std::vector<NodeId> meta_voters =
+      meta::place_meta(rules, meta::Settings().meta_voters_max, {});
+  found_group(GroupId(0), meta_voters, meta_voters.front());
+  const meta::Placement placement =
+      meta::place(rules, meta::Placement(parts_.storage.identity().groups));
+  const std::vector<NodeId> leaders = meta::spread_leaders(rules, placement, {});
+  for (uint32_t g = 1; g <= parts_.storage.identity().groups; ++g) {
+    found_group(GroupId(g), placement[g - 1], leaders[g - 1]);
+  }
+  if (is_late) {
+    for (const GroupId id : ids()) {
+      parts_.host.on_founded_late(id);
+    }
+  }
+}
+
+// The intended leader campaigns before the others, so that leaders are balanced from the start.
+void Replicas::found_group(GroupId id, const std::vector<NodeId>& voters, NodeId leader) {
+  const bool ours = std::find(voters.begin(), voters.end(), context_.options.id) != voters.end();
+  if (!ours || slots_[id.value()].group != nullptr) {
+    return;
+  }
+  raft::ConfigChange change;
+  for (const NodeId voter : voters) {
+    change.changes.push_back({raft::ChangeKind::kAddVoter, voter});
+  }
+  const raft::Entry first{Index(1), Term(1), raft::EntryKind::kConfig, Stamp(),
+                          Buffer::adopt(raft::encode(change))};
+  const wal::State state{Term(1), NodeId(), Index(1)};
+  const wal::Record record{first.index, first.term, static_cast<uint8_t>(first.kind), first.at,
+                           first.payload};
+  parts_.storage.wal().append(id, &state, {&record, 1});
+  raft::Restored restored;
+  restored.hard_state = {Term(1), NodeId(), Index(1)};
+  restored.last = Index(1);
+  restored.terms = {{Index(1), Term(1)}};
+  restored.configs = {first};
+  restored.newborn = true;
+  if (leader != context_.options.id) {
+    restored.greatest_priority = context_.options.raft.priority + kHeadStart;
+  }
+  Group& group = add(id, {std::move(restored), new_machine(id), Stamp()});
+  parts_.turns.mark_dirty(group);
+}
+
+// ---- suspects and replacements ------------------------------------------------------------------
+
+// The identity file lists the "suspect" replicas, which may have lost data and must not vote. This
+// function takes a replica off the list once a leader has brought it up to date, or once its
+// removal is durable.
+void Replicas::trust_recovered() {
+  std::vector<GroupId> clean;
+  for (const auto& [id, birth] : gone_) {
+    // If a new replica of the group was created meanwhile, keep the group marked as suspect (barred
+    // from voting), because the new replica has yet to catch up.
+    if (find(id) == nullptr && slots_[id.value()].birth == birth) {
+      clean.push_back(id);
+    }
+  }
+  std::vector<std::pair<GroupId, uint64_t>> recovered;
+  for (const GroupId id : parts_.storage.identity().suspects) {
+    const Group* const here = find(id);
+    if (here != nullptr && !here->raft().suspect() && !here->raft().has_holes()) {
+      recovered.emplace_back(id, slots_[id.value()].birth);
+      clean.push_back(id);
+    }
+  }
+  if (!parts_.storage.set_suspects(clean, false).ok()) {
+    return;  // retried in the next heartbeat interval
+  }
+  gone_.clear();
+  if (recovered.empty()) {
+    return;
+  }
+  for (const auto& [id, birth] : recovered) {
+    parts_.storage.wal().trust(id);
+  }
+  // Wait for this flush before the replicas tell their leaders that they can vote again. Until the
+  // flush is complete, a restart would still find them marked as suspect (barred from voting).
+  parts_.storage.wal().flush(
+      [this, recovered = std::move(recovered), alive = alive_](const Status& status) {
+        for (const auto& [id, birth] : recovered) {
+          if (*alive && status.ok() && find(id) != nullptr && slots_[id.value()].birth == birth) {
+            find(id)->log().raft().on_trusted();
+          }
+        }
+      });
+}
+
+// Called if this replica has committed entries that the leader lacks. That happens when a data
+// directory, on this or another node, was restored from an old copy and the group continued without
+// those entries. This replica can then neither follow nor lead. It is replaced by an empty replica,
+// which may not vote until it has received the leader's state.
+void Replicas::on_diverged(Group& group) {
+  if (std::find(diverged_.begin(), diverged_.end(), group.id()) == diverged_.end()) {
+    diverged_.push_back(group.id());
+    parts_.turns.schedule();
+  }
+}
+
+void Replicas::replace_diverged() {
+  if (diverged_.empty()) {
+    return;  // the common case
+  }
+  for (const GroupId id : std::exchange(diverged_, {})) {
+    if (find(id) == nullptr) {
+      continue;
+    }
+    ++context_.counters.replicas_diverged;
+    replaced_[id] = context_.now;
+    const std::optional<raft::Message> farewell = find(id)->raft().farewell();
+    destroy(id);
+    create(id);
+    if (farewell.has_value()) {
+      parts_.outboxes.send(id, *farewell);
+    }
+  }
+}
+
+void Replicas::confirm_skip(const CommandId& command) {
+  std::ranges::replace(context_.skips, Skip{command, false}, Skip{command, true});
+}
+
+void Replicas::retry_halted() {
+  std::erase_if(halted_, [this](const auto& halted) {
+    return find(halted.first)->retry_after_crashes(context_.now);
+  });
+}
+
+Status Replicas::check_not_halted(GroupId id) const {
+  const auto leaderless = leaderless_.find(id);
+  if (leaderless == leaderless_.end()) {
+    return Status::success();
+  }
+  const Instant since = std::max(leaderless->second, find(id)->crash_guard().halted_at());
+  if (since == Instant::never() ||
+      context_.now - since < context_.options.raft.election_timeout_max * kTakeOverTimeouts) {
+    return Status::success();
+  }
+  return Status(Code::kInternal,
+                "group " + std::to_string(id.value()) +
+                    " is halted, because one of its commands crashes the nodes; an operator must "
+                    "act: see 'quorate cluster status'");
+}
+
+std::vector<GroupId> Replicas::replaced() const {
+  std::vector<GroupId> recent;
+  for (const auto& [id, when] : replaced_) {
+    const Group* const here = find(id);
+    if (here == nullptr || here->raft().suspect() || context_.now - when < kReplacedShown) {
+      recent.push_back(id);
+    }
+  }
+  return recent;
+}
+
+void Replicas::on_state_mark(NodeId from, GroupId id, std::string_view bytes) {
+  StateMark mark;
+  if (!decode(bytes, mark)) {
+    ++context_.counters.messages_bad;
+  } else if (Group* const here = find(id); here != nullptr) {
+    here->on_state_mark(mark, from);
+  }
+}
+
+// Each leader sends its state digest to one follower, which compares it with its own (StateCheck).
+// The digest goes through the ordered outbox, so that it arrives after the entries that it covers.
+// A follower whose state differs may discard its replica, and then cannot vote until it has caught
+// up. So only one follower is checked at a time, and none if the group would lose its majority
+// without it.
+void Replicas::send_state_marks() {
+  if (context_.now < marks_at_) {
+    return;
+  }
+  marks_at_ = context_.now + kMarksEvery;
+  const auto round = static_cast<size_t>(context_.now.nanos() / kMarksEvery.nanos());
+  for (Slot& slot : slots_) {
+    const std::optional<StateMark> mark =
+        slot.group == nullptr ? std::nullopt : slot.group->state_mark();
+    const std::vector<raft::PeerView> peers =
+        mark.has_value() ? slot.group->raft().peers() : std::vector<raft::PeerView>();
+    if (peers.empty()) {
+      continue;
+    }
+    const raft::PeerView& next = peers[round % peers.size()];
+    size_t voters = 1;  // including the leader
+    size_t others = 1;  // usable voters other than `next`, including the leader
+    for (const raft::PeerView& peer : peers) {
+      voters += peer.learner ? 0 : 1;
+      others += !peer.learner && peer.active && !peer.doubted && peer.node != next.node ? 1 : 0;
+    }
+    if (next.learner || others > voters / 2) {
+      parts_.outboxes.ordered().add(next.node, slot.group->id(), rpc::ItemKind::kState,
+                                    encode(*mark), {});
+    } else {
+      slot.group->repeat_state_mark();
+    }
+  }
+}
+
+// ---- events -------------------------------------------------------------------------------------
+
+void Replicas::on_raft_message(NodeId from, GroupId id, const Buffer& bytes) {
+  Group* const here = find(id);
+  if (here == nullptr || parts_.founding.awaits_founders()) {
+    return;  // placement has not created the replica yet, or has removed it
+  }
+  // Fast path: the two most frequent messages are decoded without building a raft::Message.
+  raft::Acknowledgement answer;
+  if (raft::decode(bytes.view(), answer)) {
+    ++context_.counters.messages_received;
+    return here->step(answer, from, context_.now);
+  }
+  raft::SingleAppend append;
+  if (raft::decode(bytes.view(), bytes, append)) {
+    ++context_.counters.messages_received;
+    return here->step(append, from, context_.now);
+  }
+  Result<raft::Message> message = raft::decode_message(bytes);
+  if (!message.ok()) {
+    ++context_.counters.messages_bad;
+    return;
+  }
+  message->from = from;
+  message->to = context_.options.id;
+  ++context_.counters.messages_received;
+  here->step(std::move(*message), context_.now);
+}
+
+void Replicas::on_group_changed(Group& group) {
+  // This function runs at every step of an election or membership change, so check that the leader
+  // has really changed before counting a leader change.
+  if (const NodeId leader = group.raft().leader(); !leader.none()) {
+    const NodeId before = std::exchange(slots_[group.id().value()].leader, leader);
+    context_.counters.leader_changes += !before.none() && before != leader ? 1 : 0;
+  }
+  retime(group);
+  parts_.host.on_role_changed(group.id());
+  if (group.raft().leader().none()) {
+    leaderless_.try_emplace(group.id(), context_.now);
+  } else {
+    parts_.founding.note_life();
+    leaderless_.erase(group.id());
+  }
+}
+
+void Replicas::on_link(NodeId peer, bool up) {
+  for_each([&](Group& group) { group.on_link(peer, up, context_.now); });
+}
+
+// Called when a peer was lost, has returned or has restarted. The peer may have missed entries or
+// lost its leaderships. Idle (quiet) groups send no Raft heartbeats, so they would not notice. Wake
+// up each idle group whose leader is this node or the peer.
+void Replicas::on_peer_changed(NodeId peer) {
+  for_each([&](Group& group) {
+    group.repeat_state_mark();
+    if (group.raft().quiet() && (group.leads() || group.raft().leader() == peer)) {
+      group.wake(context_.now);
+    }
+  });
+}
+
+void Replicas::retime(Group& group) {
+  group.log().raft().set_timing(parts_.peers.timing_of(group.raft().config(), group.leads()));
+}
+
+// Prefers the follower with the longest log, because it can take over the leadership soonest.
+template <class IsSuitable>
+NodeId Replicas::successor_in(const Group& group, const IsSuitable& is_suitable) const {
+  std::optional<raft::PeerView> best;
+  for (const raft::PeerView& peer : group.raft().peers()) {
+    const bool able = peer.active && !peer.learner && peer.node != context_.options.id;
+    if (able && is_suitable(peer) && (!best.has_value() || best->match < peer.match)) {
+      best = peer;
+    }
+  }
+  return best.has_value() ? best->node : NodeId();
+}
+
+void Replicas::give_up_leadership() {
+  for_each([this](Group& group) {
+    const NodeId successor = successor_in(group, [](const raft::PeerView&) { return true; });
+    if (!successor.none()) {
+      (void)group.transfer_at_once(successor);
+    }
+  });
+}
+
+// Transfers this node's leaderships away if a peer would have been a better leader for a while:
+// - Its disk is much faster. A leader's proposals wait for its own flushes, so its disk slows down
+//   every write of its groups.
+// - It reaches more nodes. A node cannot serve a group whose leader it does not reach.
+// Both comparisons are relative: if all disks are slow, or a node is down for all, no leader moves.
+void Replicas::yield_to_better_leaders() {
+  const NodeReport own = parts_.peers.report_of(context_.options.id);
+  const auto is_faster = [&](NodeId peer) {
+    const NodeReport other = parts_.peers.report_of(peer);
+    return own.is_slower_than(other, kSlowDiskFactor) && !other.is_behind &&
+           !other.reaches_fewer_than(own) && parts_.peers.is_alive(peer);
+  };
+  const auto is_better = [&](NodeId peer) {
+    const NodeReport other = parts_.peers.report_of(peer);
+    return is_faster(peer) ||
+           (own.reaches_fewer_than(other) && other.can_succeed(own) && parts_.peers.is_alive(peer));
+  };
+  if (std::ranges::none_of(parts_.peers.all(), is_better)) {
+    yield_at_ = Instant::never();
+    return;
+  }
+  const bool is_slow = std::ranges::any_of(parts_.peers.all(), is_faster);
+  yield_at_ = std::min(yield_at_, context_.now + (is_slow ? kSlowDiskLasts : kBrokenLinkLasts));
+  if (context_.now < yield_at_) {
+    return;
+  }
+  yield_at_ = Instant::never();
+  for_each([&](Group& group) {
+    const NodeId successor = successor_in(
+        group, [&](const raft::PeerView& peer) { return !peer.doubted && is_better(peer.node); });
+    if (!successor.none() && group.transfer(successor).ok() && is_faster(successor)) {
+      ++context_.counters.slow_disk_transfers;
+    }
+  });
+}
+
+// A replica has finished its replay when it has applied the log that it had at startup. But a new
+// leader may truncate that log, so the replica might not reach that index. The replay therefore
+// also counts as finished once the replica knows a leader and has applied all committed entries.
+bool Replicas::check_behind() {
+  std::erase_if(replaying_, [this](const auto& replaying) {
+    const Group& group = *find(replaying.first);
+    return group.applied() >= replaying.second ||
+           (group.applied() >= group.raft().commit() && !group.raft().leader().none());
+  });
+  return !halted_.empty() || std::ranges::any_of(replaying_, [this](const auto& replaying) {
+    const Group& group = *find(replaying.first);
+    return group.applied() < group.raft().commit();
+  });
+}
+
+// ---- views --------------------------------------------------------------------------------------
+
+std::vector<GroupId> Replicas::ids() const {
+  std::vector<GroupId> all;
+  for (uint32_t g = 0; g < slots_.size(); ++g) {
+    if (slots_[g].group != nullptr) {
+      all.push_back(GroupId(g));
+    }
+  }
+  return all;
+}
+
+size_t Replicas::led() const {
+  return static_cast<size_t>(std::count_if(slots_.begin(), slots_.end(), [](const Slot& slot) {
+    return slot.group != nullptr && slot.group->leads();
+  }));
+}
+
+void Replicas::check_invariants() const {
+  for (const Slot& slot : slots_) {
+    if (slot.group != nullptr) {
+      slot.group->raft().check_invariants();
+      ASSERT(slot.group->dirty || slot.group->raft().has_ready() ||
+             slot.group->raft().leader().none() == leaderless_.contains(slot.group->id()));
+    }
+  }
+}
+
+namespace {
+
+// By creating this file in the data directory, the operator accepts the loss of damaged entries
+// that no other node has. The next start drops them and removes the file.
+constexpr const char* kLossAccepted = "accept-loss";
+
+// Returns the term of the entry at `index`, which must be in the log or be its compaction point.
+Term term_at(const wal::RecoveredGroup& log, Index index) {
+  Term term;
+  for (const wal::TermRun& run : log.terms) {
+    term = run.first <= index ? run.term : term;
+  }
+  return term;
+}
+
+std::vector<raft::TermRun> runs_from(const wal::RecoveredGroup& log, Index index, Term term) {
+  std::vector<raft::TermRun> runs = {{index, term}};
+  for (const wal::TermRun& run : log.terms) {
+    if (run.first > index && run.term != runs.back().term) {
+      runs.push_back({run.first, run.term});
+    }
+  }
+  return runs;
+}
+
+std::vector<raft::Entry> configs_of(const wal::RecoveredGroup& log, Index after) {
+  std::vector<raft::Entry> configs;
+  for (const wal::Record& record : log.marked) {
+    if (record.index > after) {
+      configs.push_back({record.index, record.term, static_cast<raft::EntryKind>(record.kind),
+                         record.at, record.payload});
+    }
+  }
+  return configs;
+}
+
+std::vector<raft::Hole> holes_of(const wal::RecoveredGroup& log, Index after) {
+  std::vector<raft::Hole> holes;
+  for (const wal::Hole& hole : log.holes) {
+    if (hole.last > after) {
+      holes.push_back({std::max(hole.first, after.next()), hole.last});
+    }
+  }
+  return holes;
+}
+
+bool is_lost(const wal::RecoveredGroup& log, Index index) {
+  return std::any_of(log.holes.begin(), log.holes.end(), [index](const wal::Hole& hole) {
+    return hole.first <= index && index <= hole.last;
+  });
+}
+
+bool is_only_member(const raft::Config& config, NodeId node) {
+  return config.voters == std::vector<NodeId>{node} && !config.joint() && config.learners.empty();
+}
+
+// Returns true if this node appears to be the only one in the cluster. The caller passes group 0,
+// which is loaded first and has a replica on every node.
+bool is_only_member(const Group* group, NodeId node) {
+  return group != nullptr && is_only_member(group->raft().config(), node);
+}
+
+// True if this node is the group's only voter. No other node is then guaranteed to have the log,
+// because learners may lag.
+bool is_only_voter(const raft::Config& config, const Options& options) {
+  return config.voters.empty()
+             ? options.initial.size() == 1
+             : config.voters == std::vector<NodeId>{options.id} && !config.joint();
+}
+
+// Like is_only_voter() above, for a group that is not loaded yet. It uses the newest configuration
+// in the snapshot or the log.
+bool is_only_voter(const wal::RecoveredGroup& log, const wal::SnapshotStore& snapshots,
+                   const Options& options) {
+  raft::Configs configs(Index(), {});
+  const std::vector<wal::SnapshotInfo> all = snapshots.list();
+  const auto info = std::find_if(all.begin(), all.end(), [&](const wal::SnapshotInfo& each) {
+    return each.group == log.group;
+  });
+  if (!log.compacted.none() && info != all.end()) {
+    if (const Result<raft::SnapshotMeta> meta = meta_of(*info); meta.ok()) {
+      configs.reset(meta->index, meta->config);
+    }
+  }
+  for (const raft::Entry& entry : configs_of(log, configs.newest_index())) {
+    configs.add(entry);
+  }
+  return is_only_voter(configs.newest(), options);
+}
+
+// Replaces each damaged entry with an empty entry, in the groups where this node is the only voter.
+// The operator requests this by creating the file kLossAccepted. Returns the affected groups.
+std::vector<GroupId> accept_losses(std::span<wal::RecoveredGroup> groups, Storage& storage,
+                                   const Options& options) {
+  wal::Wal& wal = storage.wal();
+  std::vector<GroupId> settled;
+  for (wal::RecoveredGroup& log : groups) {
+    if (!is_only_voter(log, storage.snapshots(), options)) {
+      continue;
+    }
+    const std::string name = "group " + std::to_string(log.group.value());
+    for (const wal::Hole& hole : std::exchange(log.holes, {})) {
+      for (Index index = hole.first; index <= hole.last; ++index) {
+        wal::Record empty{.index = index, .term = term_at(log, index), .at = {}, .payload = {}};
+        if (index == Index(1)) {  // entry 1 must name the members
+          const raft::ConfigChange founding{{{raft::ChangeKind::kAddVoter, options.id}}};
+          empty.kind = static_cast<uint8_t>(raft::EntryKind::kConfig);
+          empty.payload = Buffer::adopt(raft::encode(founding));
+          log.marked.insert(log.marked.begin(), empty);
+        }
+        wal.append(log.group, nullptr, {&empty, 1});
+      }
+      storage.note(name + " continues without its entries " + std::to_string(hole.first.value()) +
+                   " to " + std::to_string(hole.last.value()));
+    }
+    if (std::exchange(log.tail_suspect, false)) {
+      wal.trust(log.group);
+      storage.note(name + " continues without any entries that followed entry " +
+                   std::to_string(log.last.value()));
+    }
+    settled.push_back(log.group);
+  }
+  return settled;
+}
+
+raft::HardState hard_state_of(const wal::State& state) {
+  return {state.term, state.vote, state.commit};
+}
+
+// Adds advice for the operator to an error from loading a snapshot. The file's checksums were
+// correct, so if the state machine rejects it, another version of the program must have written it.
+Status explained(const Status& refused, GroupId id, env::Disk& disk, const std::string& program) {
+  if (refused.ok() || refused.code() == Code::kPreconditionFailed) {
+    return refused;
+  }
+  const std::string last = load_program(disk);
+  const std::string writer = last.empty()      ? "another version"
+                             : last == program ? "another build of version " + last
+                                               : "version " + last;
+  return refused.saying("the data of group " + std::to_string(id.value()) + " was written by " +
+                        writer + " and this version cannot read it (" + refused.message() +
+                        "). The file is not damaged, and nothing was changed: start the "
+                        "version that wrote it, make a backup, and restore it into a new cluster");
+}
+
+// Creates replicas from the recovered logs and snapshots.
+class Loader {
+ public:
+  Loader(env::Disk& disk, const RecoveryParts& parts)
+      : disk_(disk),
+        options_(parts.context.options),
+        storage_(parts.storage),
+        replicas_(parts.replicas),
+        founding_(parts.founding),
+        turns_(parts.turns) {}
+
+  [[nodiscard]] Status load_groups(std::vector<wal::RecoveredGroup> recovered);
+
+ private:
+  [[nodiscard]] Status load_group(const wal::RecoveredGroup& log,
+                                  const wal::SnapshotInfo* snapshot);
+  void discard_group(const wal::RecoveredGroup& log);
+  [[nodiscard]] Status restore_machine(GroupId id, state::GroupMachine& machine, Stamp& stamp);
+
+  env::Disk& disk_;
+  const Options& options_;
+  Storage& storage_;
+  Replicas& replicas_;
+  Founding& founding_;
+  Turns& turns_;
+  uint64_t snapshot_bytes_ = 0;  // the total size of all groups' snapshots, for progress reports
+  uint64_t restored_bytes_ = 0;
+};
+
+Status Loader::load_groups(std::vector<wal::RecoveredGroup> recovered) {
+  std::map<GroupId, wal::SnapshotInfo> snapshots;
+  for (wal::SnapshotInfo& info : storage_.snapshots().list()) {
+    const GroupId group = info.group;
+    snapshot_bytes_ += info.bytes;
+    snapshots[group] = std::move(info);
+  }
+  for (const wal::RecoveredGroup& log : recovered) {
+    // Every group starts in term 1, so a higher term proves that the cluster is not new.
+    if (log.state.term > Term(1)) {
+      founding_.note_life();
+    }
+    const auto found = snapshots.find(log.group);
+    RETURN_IF_ERROR(load_group(log, found == snapshots.end() ? nullptr : &found->second));
+    if (found != snapshots.end()) {
+      snapshots.erase(found);
+    }
+  }
+  // These groups have a snapshot but no log, because a log segment with their records was lost. The
+  // snapshot still holds acknowledged state, so load it, but mark the replica as suspect (barred
+  // from voting until it has caught up).
+  for (const auto& [group, info] : snapshots) {
+    wal::RecoveredGroup log;
+    log.group = group;
+    log.tail_suspect = true;
+    storage_.note("group " + std::to_string(group.value()) + " has a snapshot but no log");
+    RETURN_IF_ERROR(load_group(log, &info));
+  }
+  // Raft may have found that a replica lacks entries (see raft::mended()). Such a replica is
+  // "suspect" and must not vote. Record that in the identity file, so that it survives a restart.
+  std::vector<GroupId> suspects;
+  std::string stuck;
+  for (const GroupId id : replicas_.ids()) {
+    const raft::Node& replica = replicas_.find(id)->raft();
+    if (replica.suspect()) {
+      suspects.push_back(id);
+    }
+    if ((replica.suspect() || replica.has_holes()) && is_only_voter(replica.config(), options_)) {
+      stuck += (stuck.empty() ? "" : ", ") + std::to_string(id.value());
+    }
+  }
+  if (!stuck.empty()) {
+    storage_.note(
+        "a part of the log is damaged, and no other node has it. These groups are unavailable: " +
+        stuck + ". Restore a backup; or, to continue without that part, create an empty file \"" +
+        kLossAccepted +
+        "\" in the data directory and restart the "
+        "node");
+  }
+  return storage_.set_suspects(suspects, true);
+}
+
+Status Loader::load_group(const wal::RecoveredGroup& log, const wal::SnapshotInfo* snapshot) {
+  if (log.group.value() > storage_.identity().groups) {
+    return Status(Code::kCorrupted, "the log mentions group " + std::to_string(log.group.value()) +
+                                        ", which this cluster does not have");
+  }
+  raft::Restored restored;
+  restored.hard_state = hard_state_of(log.state);
+  restored.tail_suspect =
+      log.tail_suspect || std::binary_search(storage_.identity().suspects.begin(),
+                                             storage_.identity().suspects.end(), log.group);
+  restored.last = log.last;
+  if (snapshot != nullptr && snapshot->index >= log.compacted) {
+    Result<raft::SnapshotMeta> meta = meta_of(*snapshot);
+    RETURN_IF_ERROR(meta);
+    restored.snapshot = *meta;
+    restored.terms = runs_from(log, meta->index, meta->term);
+    // If the log ends before the snapshot or has another term at its index, the snapshot came from
+    // a leader and replaces the whole log.
+    if (meta->index >= log.last || term_at(log, meta->index) != meta->term) {
+      restored.last = meta->index;
+      restored.terms = {{meta->index, meta->term}};
+      // If the log entry at the snapshot's index was lost on disk, its term is only a guess. So the
+      // later entries, which were just dropped, may have been valid and acknowledged. The replica
+      // must then not vote until it has caught up.
+      restored.tail_suspect |= meta->index < log.last && is_lost(log, meta->index);
+    }
+    const bool continues_log = meta->index <= log.last && term_at(log, meta->index) == meta->term;
+    if (meta->index > log.compacted && continues_log) {
+      storage_.retention().release(log.group, meta->index, meta->term);
+    } else if (meta->index > log.compacted) {
+      storage_.wal().compact(log.group, meta->index, meta->term);
+    }
+  } else if (!log.compacted.none()) {
+    if (is_only_member(replicas_.find(GroupId(0)), options_.id)) {
+      return Status(Code::kCorrupted,
+                    "no snapshot of group " + std::to_string(log.group.value()) +
+                        " can be read, and no other node has its state; the files were left as "
+                        "they are: restore a copy of the data directory, or restore a backup");
+    }
+    discard_group(log);
+    restored.last = Index();
+    restored.hard_state.commit = Index();
+    restored.tail_suspect = true;
+  } else {
+    for (const wal::TermRun& run : log.terms) {
+      restored.terms.push_back({run.first, run.term});
+    }
+  }
+  if (restored.last > restored.snapshot.index) {
+    restored.configs = configs_of(log, restored.snapshot.index);
+    restored.holes = holes_of(log, restored.snapshot.index);
+  }
+  std::unique_ptr<state::GroupMachine> machine = replicas_.new_machine(log.group);
+  Stamp stamp;
+  const Index index = restored.snapshot.index;
+  const Status known = index.none() ? Status() : restore_machine(log.group, *machine, stamp);
+  // kPreconditionFailed means that a newer release wrote the snapshot. The node then starts with
+  // this replica halted. Any other error keeps the node from starting.
+  if (!known.ok() && known.code() != Code::kPreconditionFailed) {
+    return known;
+  }
+  Group& group = replicas_.add(log.group, {std::move(restored), std::move(machine), stamp});
+  if (!known.ok()) {
+    group.halt("snapshot " + std::to_string(index.value()) + ": " + known.message());
+  }
+  if (group.raft().has_ready()) {
+    turns_.mark_dirty(group);  // a sole voter campaigns at once
+  }
+  return Status::success();
+}
+
+// Removes what is left of a replica whose snapshot is lost, so that the leader sends a new
+// snapshot.
+void Loader::discard_group(const wal::RecoveredGroup& log) {
+  storage_.note("group " + std::to_string(log.group.value()) +
+                " lost its snapshot and will be brought up to date by its leader");
+  storage_.wal().remove_group(log.group);
+  // Remove old snapshot files, which could otherwise seem newer than the leader's snapshot.
+  storage_.snapshots().remove_group(log.group);
+  // Keep the term and the vote, so that the replica never votes twice in one term.
+  const wal::State kept = log.state;
+  storage_.wal().append(log.group, &kept, {});
+}
+
+Status Loader::restore_machine(GroupId id, state::GroupMachine& machine, Stamp& stamp) {
+  constexpr size_t kPieceBytes = 1024 * 1024;
+  constexpr size_t kStampBytes = 8;
+  Result<std::unique_ptr<wal::SnapshotReader>> reader = storage_.snapshots().newest(id);
+  RETURN_IF_ERROR(reader);
+  machine.restore_begin();
+  uint64_t offset = 0;
+  while (true) {
+    options_.on_progress("loading snapshots", restored_bytes_, snapshot_bytes_);
+    const Result<std::string> piece = (*reader)->read(offset, kPieceBytes);
+    RETURN_IF_ERROR(piece);
+    if (piece->empty()) {
+      return explained(machine.restore_end(), id, disk_, options_.program);
+    }
+    std::string_view rest = *piece;
+    if (offset == 0) {
+      if (rest.size() < kStampBytes) {
+        return Status(Code::kCorrupted, "a snapshot ends before its timestamp");
+      }
+      stamp = Reader(rest).stamp();
+      rest.remove_prefix(kStampBytes);
+    }
+    RETURN_IF_ERROR(explained(machine.restore_piece(rest), id, disk_, options_.program));
+    offset += piece->size();
+    restored_bytes_ += piece->size();
+  }
+}
+
+}  // namespace
+
+Status recover(const World& world, const RecoveryParts& parts) {
+  Storage& storage = parts.storage;
+  RETURN_IF_ERROR(storage.open_identity());
+  parts.context.active_level = storage.identity().level;
+  if (parts.context.active_level > world.registry.level()) {
+    return Status(Code::kCorrupted,
+                  "the cluster has been upgraded to format level " +
+                      std::to_string(parts.context.active_level) +
+                      ", and this release knows level " + std::to_string(world.registry.level()) +
+                      "; the data is unchanged: start the release that the other nodes run");
+  }
+  wal::Options wal_options = parts.context.options.wal;
+  wal_options.kinds_kept = {static_cast<uint8_t>(raft::EntryKind::kConfig)};
+  // After a read error, at any time, the WAL asks whether this node has the only copy of the log.
+  wal_options.is_alone = [parts](GroupId id, const wal::RecoveredGroup* found) {
+    if (found != nullptr) {
+      return is_only_voter(*found, parts.storage.snapshots(), parts.context.options);
+    }
+    Group* const replica = parts.replicas.find(id);
+    const bool is_alone =
+        replica != nullptr && is_only_voter(replica->raft().config(), parts.context.options);
+    if (is_alone) {
+      // No peer can supply the unreadable entry, so take a snapshot, after which the entry is no
+      // longer needed. The group's next tick starts that snapshot.
+      parts.ticks.activate(*replica);
+    }
+    return is_alone;
+  };
+  const Options::Progress& on_progress = parts.context.options.on_progress;
+  wal_options.on_progress = [&on_progress](size_t done, size_t segments) {
+    on_progress("reading the log", done, segments);
+  };
+  if (storage.identity().established) {
+    on_progress("checking snapshots", 0, 1);
+  }
+  Result<wal::Wal::Opened> opened = storage.open_log(world.clock, wal_options);
+  RETURN_IF_ERROR(opened);
+  parts.replicas.make_room(storage.identity().groups);
+  if (world.disk.open(kLossAccepted, env::OpenMode::kRead).ok()) {
+    const std::vector<GroupId> settled =
+        accept_losses(opened->groups, storage, parts.context.options);
+    // A replica with a damaged log must not vote. The operator has accepted the loss, so lift that
+    // bar.
+    RETURN_IF_ERROR(storage.set_suspects(settled, false));
+    RETURN_IF_ERROR(world.disk.remove(kLossAccepted));
+  }
+  RETURN_IF_ERROR(Loader(world.disk, parts).load_groups(std::move(opened->groups)));
+  if (!storage.identity().established) {
+    return parts.founding.begin(opened->groups_unknown, parts.context.clock.now());
+  }
+  // The identity file may list a replica as suspect (barred from voting) although the replica no
+  // longer exists. Normally the process crashed between removing the replica and updating the list,
+  // so finish that update now. But if log damage may have erased whole groups, keep the list as it
+  // is, because it may be the only record of that loss.
+  for (const GroupId id : storage.identity().suspects) {
+    if (parts.replicas.find(id) == nullptr && !opened->groups_unknown) {
+      parts.replicas.note_gone(id);
+    }
+  }
+  return Status::success();
+}
+
+}  // namespace quorate::node

@@ -1,0 +1,23 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "node/replica/replicas.h"
+
+#include <gtest/gtest.h>
+
+#include "node/part_test.h"
+
+namespace quorate::node {
+namespace {
+
+TEST_F(OneLeader, a_new_replica_of_a_group_has_another_birth_and_is_a_suspect) {
+  Replicas& replicas = node_->replicas();
+  const uint64_t birth = 2;  // the replica of group 0 was created first
+  ASSERT_EQ(replicas.find(kGroup, birth), &group());
+  replicas.destroy(kGroup);
+  replicas.create(kGroup);
+  EXPECT_EQ(replicas.find(kGroup, birth), nullptr);
+  EXPECT_TRUE(group().raft().suspect());
+  EXPECT_TRUE(replicas.leaderless().contains(kGroup));
+}
+
+}  // namespace
+}  // namespace quorate::node

@@ -1,0 +1,458 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "node/replica/snapshots.h"
+
+#include <algorithm>
+#include <utility>
+
+#include "base/codec.h"
+#include "base/mutant.h"
+#include "node/replica/turns.h"
+#include "node/storage/storage.h"
+#include "raft/config_change.h"
+
+namespace quorate::node {
+namespace {
+
+constexpr size_t kStampBytes = 8;
+constexpr int kRestoreAttempts = 3;
+
+// How long a replica waits for its peers to resend an unreadable entry before it takes a snapshot
+// instead. A peer that has the entry sends it within a few round trips.
+constexpr Duration kRepairTimeout = Duration::seconds(1);
+
+// A snapshot is also taken to keep restarts short: when replaying the log would take kReplayTime
+// longer than restoring a snapshot. Restoring is estimated at kRestoredPerMilli bytes per
+// millisecond.
+constexpr Duration kReplayTime = Duration::millis(500);
+constexpr uint64_t kRestoredPerMilli = 200'000;
+
+}  // namespace
+
+wal::SnapshotInfo info_of(GroupId group, const raft::SnapshotMeta& meta) {
+  std::string header;
+  Writer writer(header);
+  raft::encode(meta.config, writer);
+  return {group, meta.index, meta.term, std::move(header), 0};
+}
+
+Result<raft::SnapshotMeta> meta_of(const wal::SnapshotInfo& info) {
+  Reader reader(info.header);
+  raft::Config config = raft::decode_config(reader);
+  if (!reader.done()) {
+    return Status(Code::kCorrupted, "the configuration in a snapshot's header cannot be read");
+  }
+  return raft::SnapshotMeta{info.index, info.term, std::move(config)};
+}
+
+// ---- taking -------------------------------------------------------------------------------------
+
+SnapshotTaker::~SnapshotTaker() {
+  *alive_ = false;
+  stop();
+  set_behind(false);
+}
+
+void SnapshotTaker::tick(Instant now) {
+  release_log();
+  check_backlog();
+  if (busy() || state_.is_rebuilding() || state_.is_halted() || state_.applied() < log_.commit()) {
+    return;
+  }
+  if (is_requested_ && state_.applied() < log_.raft().first_index()) {
+    is_requested_ = false;  // the newest snapshot has the current state
+  }
+  if (hole_stays(now) || (is_requested_ && !releasable_.has_value())) {
+    start();
+    return;
+  }
+  const uint64_t bytes = storage_.retention().live_bytes_of(log_.id());
+  if (bytes < context_.options.snapshot_log_bytes && state_.replay_time() < kReplayTime) {
+    return;  // the common case; returning here avoids touching the state machine's memory
+  }
+  const uint64_t machine_bytes = state_bytes();
+  const bool is_long = bytes >= context_.options.snapshot_log_bytes &&
+                       bytes >= machine_bytes / 100 * context_.options.snapshot_machine_percent;
+  const auto restore_millis = static_cast<int64_t>(machine_bytes / kRestoredPerMilli);
+  // Take no new snapshot while a lagging follower keeps the log from being compacted up to the
+  // previous snapshot: a new snapshot would free nothing.
+  if (!releasable_.has_value() &&
+      (is_long || state_.replay_time() >= kReplayTime + Duration::millis(restore_millis))) {
+    start();
+  }
+}
+
+// Throttles writes if snapshots cannot keep up, that is, if the group's log has grown to twice the
+// size that triggers a snapshot. Writes are not throttled if the log is only kept for a lagging
+// follower, or if the replica cannot take a snapshot now.
+void SnapshotTaker::check_backlog() {
+  const Options& options = context_.options;
+  const uint64_t bytes = storage_.retention().live_bytes_of(log_.id());
+  const uint64_t percent = std::max<uint64_t>(options.snapshot_machine_percent, 100);
+  if (bytes == UINT64_MAX && !releasable_.has_value() && state_.is_whole()) {
+    return;  // the WAL reports no size while an entry is unreadable, so keep the last result
+  }
+  set_behind(bytes / 2 >= options.snapshot_log_bytes && !releasable_.has_value() &&
+             state_.is_whole() && !state_.machine().is_staging() &&
+             bytes / 2 >= state_bytes() / 100 * percent);
+}
+
+void SnapshotTaker::set_behind(bool is_behind) {
+  if (std::exchange(is_behind_, is_behind) != is_behind) {
+    storage_.backlog().set_behind(log_.id(), is_behind);
+  }
+}
+
+// Returns true if an applied entry has been unreadable on disk (a hole) for kRepairTimeout. Its
+// effects are still in the state machine, so a snapshot can replace the log up to it. Fetching the
+// entry from a peer is cheaper, so that is tried first.
+bool SnapshotTaker::hole_stays(Instant now) {
+  const Index hole = log_.raft().first_hole();
+  if (hole.none() || hole > state_.applied()) {
+    hole_seen_ = Instant::never();
+    return false;
+  }
+  hole_seen_ = std::min(hole_seen_, now);
+  return now - hole_seen_ >= kRepairTimeout;
+}
+
+// Estimates the size of the state as the larger of its memory usage and its last snapshot. Memory
+// usage alone may be far too low, because most of the data may have been spilled to files.
+uint64_t SnapshotTaker::state_bytes() const {
+  const uint64_t in_memory = state_.machine().memory_bytes();
+  for (const wal::SnapshotInfo& info : storage_.snapshots().list()) {
+    if (info.group == log_.id()) {
+      return std::max(in_memory, info.bytes);
+    }
+  }
+  return in_memory;
+}
+
+void SnapshotTaker::start() {
+  // No snapshot starts while an entry is partly applied, because the state would then match no log
+  // index.
+  if (busy() || !state_.is_between_entries() || state_.applied().none() ||
+      state_.machine().is_staging() || !storage_.begin_snapshot()) {
+    return;
+  }
+  is_requested_ = false;
+  Index last = state_.applied();
+  if (MUTANT(apply_twice_after_snapshot) && last > log_.raft().first_index()) {
+    last = last.previous();
+  }
+  meta_ = {last, log_.raft().term_at(last), log_.raft().config_at(last)};
+  Result<std::unique_ptr<wal::SnapshotWriter>> writer =
+      storage_.snapshots().create(info_of(log_.id(), meta_));
+  if (!writer.ok()) {
+    failed(writer.status());
+    storage_.end_snapshot();
+    return;
+  }
+  writer_ = std::move(*writer);
+  source_ = state_.machine().freeze();
+  state_.forget_replay_time();
+  storage_.backlog().on_snapshot_begun(context_.clock.now());
+  chunk_.clear();
+  Writer(chunk_).stamp(state_.stamp());
+  step();
+}
+
+// Writes the next piece of the snapshot. To leave CPU and disk time to clients, it then pauses for
+// as long as the piece took, unless this node's snapshots cannot keep up with its log.
+void SnapshotTaker::step() {
+  const Instant begin = context_.clock.now();
+  const bool more = source_->next(context_.options.snapshot_step_bytes, chunk_);
+  writer_->write(chunk_, [this, alive = alive_, run = run_, more, begin](Status status) {
+    if (!*alive || run != run_) {
+      return;
+    }
+    if (!status.ok()) {
+      failed(status);
+      return stop();
+    }
+    const Instant now = context_.clock.now();
+    storage_.backlog().on_snapshot_written(chunk_.size(), now);
+    chunk_.clear();
+    if (more) {
+      const Duration pause = storage_.backlog().is_any_behind() ? Duration() : now - begin;
+      context_.timer.start(now + pause, [this, alive, run] {
+        if (*alive && run == run_) {
+          step();
+        }
+      });
+    } else {
+      writer_->finish([this, alive, run](Status finish_status) {
+        if (*alive && run == run_) {
+          finished(finish_status);
+        }
+      });
+    }
+  });
+}
+
+void SnapshotTaker::finished(Status status) {
+  const raft::SnapshotMeta meta = meta_;
+  stop();
+  if (!status.ok()) {
+    return failed(status);
+  }
+  ++context_.counters.snapshots_taken;
+  releasable_ = meta;
+  state_bytes_ = state_bytes();
+  sender_.drop_idle();
+  storage_.snapshots().prune(log_.id());
+  turn_.mark_dirty();
+}
+
+// Called when a snapshot could not be written. The log is kept, and a later tick tries again. The
+// disk may be full, so free the preallocated, unused WAL segments.
+void SnapshotTaker::failed(const Status& status) {
+  context_.retries.note("snapshot", status);
+  storage_.wal().give_back_spares();
+}
+
+void SnapshotTaker::stop() {
+  if (source_ == nullptr) {
+    return;
+  }
+  source_.reset();
+  writer_.reset();
+  ++run_;
+  storage_.end_snapshot();
+}
+
+void SnapshotTaker::release_log() {
+  if (!releasable_.has_value()) {
+    return;
+  }
+  if (log_.leads() && is_log_needed()) {
+    return;
+  }
+  if (releasable_->index >= log_.raft().first_index()) {
+    storage_.retention().release(log_.id(), releasable_->index, releasable_->term);
+    log_.raft().on_compacted(*releasable_);
+  }
+  releasable_.reset();
+}
+
+// Returns true if the leader should not yet compact its log up to the new snapshot, because a
+// follower is still behind that index. A lagging follower should get entries rather than a
+// snapshot, and a follower that is receiving an older snapshot needs the entries after it.
+//
+// A slow follower must not block compaction for ever, so the log may only grow to three times the
+// size of the state. One third is for the log that exists when a snapshot transfer starts, one for
+// writes during the transfer, and one for writes while the follower catches up. That is enough if
+// the link is faster than the clients write.
+bool SnapshotTaker::is_log_needed() const {
+  constexpr uint64_t kStatesKept = 3;
+  const bool is_behind = std::ranges::any_of(log_.raft().peers(), [this](const auto& peer) {
+    return peer.active && peer.match < releasable_->index;
+  });
+  return is_behind && storage_.retention().live_bytes_of(log_.id()) <
+                          kStatesKept * std::max(context_.options.snapshot_log_bytes, state_bytes_);
+}
+
+// ---- sending ------------------------------------------------------------------------------------
+
+void SnapshotSender::serve(const raft::SnapshotRead& read, Instant now) {
+  std::unique_ptr<wal::SnapshotReader>& reader = readers_[read.peer];
+  const bool wrong = reader != nullptr && !read.index.none() && reader->info().index != read.index;
+  if (reader == nullptr || wrong || (read.index.none() && read.offset == 0)) {
+    Result<std::unique_ptr<wal::SnapshotReader>> newest = storage_.snapshots().newest(log_.id());
+    const bool needs_new = !newest.ok() || precedes_skip((*newest)->info().index);
+    const bool usable = !needs_new && (read.index.none() || (*newest)->info().index == read.index);
+    if (!usable) {
+      readers_.erase(read.peer);
+      if (needs_new) {
+        taker_.start();
+      }
+      log_.raft().on_snapshot_read_failed(read.peer, now);
+      return;
+    }
+    reader = std::move(*newest);
+    ++context_.counters.snapshots_sent;
+  }
+  const Result<raft::SnapshotMeta> meta = meta_of(reader->info());
+  Result<std::string> piece = reader->read(read.offset, read.bytes_max);
+  if (!meta.ok() || !piece.ok()) {
+    context_.retries.note("snapshot_read", meta.ok() ? piece.status() : meta.status());
+    readers_.erase(read.peer);
+    log_.raft().on_snapshot_read_failed(read.peer, now);
+    return;
+  }
+  const uint64_t end = read.offset + piece->size();
+  const bool last = end >= reader->info().bytes;
+  const uint32_t checksum = last ? reader->info().crc : 0;
+  log_.raft().on_snapshot_read(
+      read.peer, {*meta, read.offset, Buffer::adopt(std::move(*piece)), last, checksum}, now);
+  if (last) {
+    readers_.erase(read.peer);
+  }
+}
+
+// Returns true if this replica has skipped a command since the snapshot. Raft withholds that entry
+// from followers, so the snapshot is of no use to them.
+bool SnapshotSender::precedes_skip(Index snapshot) const {
+  return std::ranges::any_of(context_.skips, [&](const Skip& skip) {
+    const Index index = skip.command.index;
+    return skip.command.group == log_.id() && snapshot < index && index <= state_.applied();
+  });
+}
+
+void SnapshotSender::drop_idle() {
+  const std::vector<raft::PeerView> peers = log_.raft().peers();
+  std::erase_if(readers_, [&peers](const auto& reader) {
+    return std::none_of(peers.begin(), peers.end(), [&reader](const raft::PeerView& peer) {
+      return peer.node == reader.first && peer.snapshotting;
+    });
+  });
+}
+
+// ---- installing ---------------------------------------------------------------------------------
+
+SnapshotInstaller::~SnapshotInstaller() { *alive_ = false; }
+
+void SnapshotInstaller::store(raft::SnapshotWrite&& write) {
+  if (busy()) {
+    return;  // a complete snapshot is being installed; the leader will retry
+  }
+  if (goes_on(write)) {
+    return;
+  }
+  set_finishing(write.last);
+  storing_ = true;
+  const wal::SnapshotInfo info = info_of(log_.id(), write.snapshot);
+  const Buffer data = write.data;
+  storage_.snapshots().receive(
+      info, write.offset, data.view(),
+      [this, alive = alive_, write = std::move(write)](const Status& status) {
+        if (*alive) {
+          stored(write, status);
+        }
+      });
+}
+
+void SnapshotInstaller::set_finishing(bool finishing) {
+  finishing_ = finishing;
+  state_.set_rebuilding(busy());
+}
+
+// Resumes an interrupted transfer: if part of this snapshot is already on disk, tells the leader to
+// continue after it, and returns true.
+bool SnapshotInstaller::goes_on(const raft::SnapshotWrite& first) {
+  const raft::SnapshotMeta& meta = first.snapshot;
+  if (first.offset != 0 || first.last || storing_) {
+    return false;
+  }
+  const uint64_t there = storage_.snapshots().received(log_.id(), meta.index, meta.term);
+  if (there <= first.data.size()) {
+    return false;
+  }
+  log_.raft().on_snapshot_written(meta, there, context_.clock.now());
+  return true;
+}
+
+void SnapshotInstaller::stored(const raft::SnapshotWrite& write, const Status& status) {
+  storing_ = false;
+  const raft::SnapshotMeta& meta = write.snapshot;
+  if (!status.ok()) {
+    storage_.wal().give_back_spares();
+  }
+  const uint64_t next = storage_.snapshots().received(log_.id(), meta.index, meta.term);
+  const bool whole = write.last && status.ok();
+  if (whole) {
+    finish_store(write);
+    return;
+  }
+  set_finishing(false);
+  const Instant now = context_.clock.now();
+  if (write.last || (!status.ok() && next == 0)) {
+    log_.raft().on_snapshot_failed(meta, now);
+  } else {
+    log_.raft().on_snapshot_written(meta, next, now);
+  }
+  turn_.mark_dirty();
+}
+
+void SnapshotInstaller::finish_store(const raft::SnapshotWrite& last) {
+  wal::SnapshotInfo info = info_of(log_.id(), last.snapshot);
+  info.crc = last.checksum;
+  storage_.snapshots().receive_finish(
+      info, [this, alive = alive_, meta = last.snapshot](const Status& status) {
+        if (!*alive) {
+          return;
+        }
+        set_finishing(false);
+        if (!status.ok() || !begin_restore(meta)) {
+          log_.raft().on_snapshot_failed(meta, context_.clock.now());
+          turn_.mark_dirty();
+        }
+      });
+}
+
+bool SnapshotInstaller::begin_restore(const raft::SnapshotMeta& meta) {
+  Result<std::unique_ptr<wal::SnapshotReader>> reader = storage_.snapshots().newest(log_.id());
+  if (!reader.ok() || (*reader)->info().index != meta.index) {
+    return false;
+  }
+  owner_.stop_work();
+  taker_.abandon();
+  meta_ = meta;
+  reader_ = std::move(*reader);
+  state_.set_rebuilding(true);
+  offset_ = 0;
+  stamp_bytes_.clear();
+  state_.machine().restore_begin();
+  step();
+  return true;
+}
+
+void SnapshotInstaller::step() {
+  Result<std::string> piece = reader_->read(offset_, context_.options.snapshot_step_bytes);
+  if (!piece.ok()) {
+    // If the same snapshot was received again, the new copy has replaced the file that is being
+    // read. So reopen the file and start over.
+    if (++attempts_ < kRestoreAttempts && begin_restore(meta_)) {
+      return;
+    }
+    storage_.fail(
+        piece.status().saying("a snapshot that is being installed cannot be "
+                              "read: " +
+                              piece.status().message()));
+    return;
+  }
+  if (piece->empty()) {
+    finish(state_.machine().restore_end());
+    return;
+  }
+  offset_ += piece->size();
+  std::string_view rest = *piece;
+  if (stamp_bytes_.size() < kStampBytes) {
+    const size_t take = std::min(kStampBytes - stamp_bytes_.size(), rest.size());
+    stamp_bytes_.append(rest.substr(0, take));
+    rest.remove_prefix(take);
+  }
+  const Status taken = state_.machine().restore_piece(rest);
+  if (!taken.ok()) {
+    finish(taken);
+    return;
+  }
+  context_.timer.defer([this, alive = alive_] {
+    if (*alive && busy()) {
+      step();
+    }
+  });
+}
+
+// Completes the installation of a snapshot. If `restored` is an error, the snapshot must come from
+// a newer release, because its checksum was correct. In that case the replica halts, but still
+// stores the log after the snapshot.
+void SnapshotInstaller::finish(const Status& restored) {
+  ASSERT(stamp_bytes_.size() == kStampBytes, "the snapshot ends before its timestamp");
+  reader_.reset();
+  state_.set_rebuilding(busy());
+  storage_.snapshots().prune(log_.id());
+  attempts_ = 0;
+  owner_.on_restored(meta_, Reader(stamp_bytes_).stamp(), restored);
+}
+
+}  // namespace quorate::node

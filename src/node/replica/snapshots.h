@@ -1,0 +1,162 @@
+// SPDX-License-Identifier: Apache-2.0
+// The three snapshot jobs of a group. Each works in small steps and returns to the event loop in
+// between, so other groups never wait for more than one step.
+//
+//   SnapshotTaker      freezes the machine, writes the image, then compacts the log
+//   SnapshotSender     reads pieces of the newest snapshot for followers that need one
+//   SnapshotInstaller  stores pieces that arrive, then restores the machine from the file
+//
+// The body of a snapshot is the group's timestamp (8 bytes), followed by the machine's image.
+#pragma once
+
+#include <map>
+#include <memory>
+#include <optional>
+#include <string>
+
+#include "base/ids.h"
+#include "node/replica/turns.h"
+#include "node/storage/group_log.h"
+#include "node/storage/group_state.h"
+#include "raft/ready.h"
+#include "state/machine.h"
+#include "wal/snapshot_store.h"
+
+namespace quorate::node {
+
+class SnapshotSender;
+class Storage;
+
+// The base class of SnapshotTaker, SnapshotSender and SnapshotInstaller. It holds their references
+// to the node and the group.
+class SnapshotJob {
+ public:
+  SnapshotJob(Context& context, Storage& storage, GroupTurn turn, GroupLog& log, GroupState& state)
+      : context_(context), storage_(storage), turn_(turn), log_(log), state_(state) {}
+
+ protected:
+  Context& context_;
+  Storage& storage_;
+  GroupTurn turn_;
+  GroupLog& log_;
+  GroupState& state_;
+};
+
+[[nodiscard]] wal::SnapshotInfo info_of(GroupId group, const raft::SnapshotMeta& meta);
+[[nodiscard]] Result<raft::SnapshotMeta> meta_of(const wal::SnapshotInfo& info);
+
+class SnapshotTaker : private SnapshotJob {
+ public:
+  SnapshotTaker(const SnapshotJob& job, SnapshotSender& sender)
+      : SnapshotJob(job), sender_(sender) {}
+  ~SnapshotTaker();
+  [[nodiscard]] bool busy() const { return source_ != nullptr; }
+  // Starts a snapshot, unless this node is already writing one for any group.
+  void start();
+  // Makes tick() take a snapshot as soon as it can, however short the log is.
+  void request() { is_requested_ = true; }
+  [[nodiscard]] bool is_requested() const { return is_requested_; }
+  // True if snapshots cannot keep up: the group's log has grown to twice the size that triggers a
+  // snapshot. Writes are then throttled (SnapshotBacklog).
+  [[nodiscard]] bool is_behind() const { return is_behind_; }
+  // Aborts the snapshot in progress, because the state machine is about to be replaced.
+  void abandon() { stop(); }
+  // Compacts the log if possible, and starts a snapshot if one is due.
+  void tick(Instant now);
+
+ private:
+  void step();
+  void written(Status status);
+  void finished(Status status);
+  void failed(const Status& status);
+  void stop();
+  void check_backlog();
+  void set_behind(bool is_behind);
+  [[nodiscard]] bool is_log_needed() const;
+  // Drops the log before the newest snapshot, unless a follower still needs some of it.
+  void release_log();
+  [[nodiscard]] bool hole_stays(Instant now);
+  // The size of the state, in memory or as a snapshot, whichever is larger.
+  [[nodiscard]] uint64_t state_bytes() const;
+
+  Instant hole_seen_ = Instant::never();  // when an applied entry was found unreadable
+  bool is_requested_ = false;
+  bool is_behind_ = false;
+  SnapshotSender& sender_;
+  raft::SnapshotMeta meta_;
+  std::unique_ptr<state::SnapshotSource> source_;
+  std::unique_ptr<wal::SnapshotWriter> writer_;
+  std::string chunk_;
+  uint64_t run_ = 0;  // identifies the attempt, so that stale callbacks are ignored
+  // The snapshot up to which the log still has to be compacted; empty if no compaction is pending.
+  std::optional<raft::SnapshotMeta> releasable_;
+  uint64_t state_bytes_ = 0;  // the size of the state at the last snapshot
+  std::shared_ptr<bool> alive_ = std::make_shared<bool>(true);
+};
+
+class SnapshotSender : private SnapshotJob {
+ public:
+  SnapshotSender(const SnapshotJob& job, SnapshotTaker& taker) : SnapshotJob(job), taker_(taker) {}
+  void serve(const raft::SnapshotRead& read, Instant now);
+  void drop(NodeId peer) { readers_.erase(peer); }
+  // Closes the readers that no follower uses any more, because an open reader keeps its snapshot
+  // file from being deleted.
+  void drop_idle();
+
+ private:
+  [[nodiscard]] bool precedes_skip(Index snapshot) const;
+
+  SnapshotTaker& taker_;
+  // One reader per follower that is receiving a snapshot.
+  std::map<NodeId, std::unique_ptr<wal::SnapshotReader>> readers_;
+};
+
+class SnapshotInstaller : private SnapshotJob {
+ public:
+  class Owner {
+   public:
+    // Must abort any long command that has yielded to the event loop midway. Called before the
+    // snapshot replaces the state machine.
+    virtual void stop_work() = 0;
+    // Called when the restore ends. `restored` is an error if the state machine could not load the
+    // snapshot.
+    virtual void on_restored(const raft::SnapshotMeta& meta, Stamp stamp,
+                             const Status& restored) = 0;
+
+   protected:
+    ~Owner() = default;
+  };
+
+  SnapshotInstaller(const SnapshotJob& job, SnapshotTaker& taker, Owner& owner)
+      : SnapshotJob(job), taker_(taker), owner_(owner) {}
+  ~SnapshotInstaller();
+  void store(raft::SnapshotWrite&& write);
+
+ private:
+  // Returns true while the snapshot's last piece is being written or the state machine is being
+  // restored. GroupState::is_rebuilding() has the same value. If the snapshot cannot be read, the
+  // value stays true and the node stops.
+  [[nodiscard]] bool busy() const { return finishing_ || reader_ != nullptr; }
+  void set_finishing(bool finishing);
+  [[nodiscard]] bool goes_on(const raft::SnapshotWrite& first);
+  void stored(const raft::SnapshotWrite& write, const Status& status);
+  void finish_store(const raft::SnapshotWrite& last);
+  // Returns false if the snapshot no longer exists.
+  [[nodiscard]] bool begin_restore(const raft::SnapshotMeta& meta);
+  void step();
+  // Ends the restore. `restored` is an error if the state machine could not load the snapshot.
+  void finish(const Status& restored);
+
+  SnapshotTaker& taker_;
+  Owner& owner_;
+  std::unique_ptr<wal::SnapshotReader> reader_;
+  bool storing_ = false;    // a piece is being written
+  bool finishing_ = false;  // the last piece is being written
+  int attempts_ = 0;
+  uint64_t offset_ = 0;
+  raft::SnapshotMeta meta_;
+  std::string stamp_bytes_;
+  std::shared_ptr<bool> alive_ = std::make_shared<bool>(true);
+};
+
+}  // namespace quorate::node

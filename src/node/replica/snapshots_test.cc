@@ -1,0 +1,122 @@
+// SPDX-License-Identifier: Apache-2.0
+// Tests that a node takes snapshots under load, and slows writers down if they fall behind.
+#include "node/replica/snapshots.h"
+
+#include <gtest/gtest.h>
+
+#include <algorithm>
+#include <functional>
+#include <string>
+
+#include "node/one_node_test.h"
+#include "node/storage/storage.h"
+
+namespace quorate::node {
+namespace {
+
+class LoadedNode : public OneNode {
+ protected:
+  LoadedNode() {
+    options_.groups = 1;
+    options_.snapshot_log_bytes = 16 * 1024;
+  }
+  void start_and_lead() {
+    ASSERT_TRUE(start().ok());
+    ASSERT_TRUE(run_until(Duration::seconds(2), [this] { return leads(kGroup); }));
+  }
+  [[nodiscard]] uint64_t log_bytes() const { return node_->storage().wal().bytes_of(kGroup); }
+};
+
+TEST_F(LoadedNode, a_group_with_steady_writes_takes_snapshots) {
+  options_.snapshot_machine_percent = 0;
+  start_and_lead();
+  const std::string value(500, 'v');
+  for (int count = 0; count < 200; ++count) {
+    // The writes come between two ticks of the node, and more often than those of an idle group.
+    world_.run_until(world_.now() + Duration::millis(1));
+    kv_->write(kv::Put{.key = "key", .value = value}, {}, [](const auto&, const auto&) {});
+    world_.run_until(world_.now() + Duration::millis(9));
+  }
+  EXPECT_GT(node_->counters().snapshots_taken, 2u);
+}
+
+TEST_F(LoadedNode, the_log_is_kept_for_a_reader_up_to_a_limit) {
+  options_.snapshot_machine_percent = 0;
+  start_and_lead();
+  LogRetention& retention = node_->storage().retention();
+  wal::Wal& wal = node_->storage().wal();
+  const auto write_and_take_snapshots = [&] {
+    const uint64_t before = node_->counters().snapshots_taken;
+    for (int count = 0; count < 200; ++count) {
+      kv_->write(kv::Put{.key = "key", .value = std::string(500, 'v')}, {}, [](auto&&...) {});
+      world_.run_until(world_.now() + Duration::millis(10));
+    }
+    // The retained log must not count as a reason for further snapshots.
+    EXPECT_GT(node_->counters().snapshots_taken, before + 2);
+    EXPECT_LT(node_->counters().snapshots_taken, before + 10);
+  };
+  EXPECT_TRUE(retention.set_readers({{kGroup, Index(1)}}, UINT64_MAX).empty());
+  write_and_take_snapshots();
+  EXPECT_TRUE(wal.read(kGroup, Index(2), Index(2), 1).ok());
+  EXPECT_GT(retention.retained_bytes(), 50'000u);
+
+  EXPECT_TRUE(retention.set_readers({{kGroup, Index(100)}}, UINT64_MAX).empty());
+  EXPECT_GT(wal.compacted(kGroup), Index(1));
+  EXPECT_LE(wal.compacted(kGroup), Index(100));
+
+  EXPECT_EQ(retention.set_readers({{kGroup, Index(100)}}, 1'000), std::vector{kGroup});
+  write_and_take_snapshots();
+  EXPECT_EQ(retention.retained_bytes(), 0u) << "the reader has a gap anyway";
+}
+
+TEST_F(LoadedNode, writers_are_slowed_down_so_that_the_log_stays_bounded) {
+  // Each write takes 10 ms. A snapshot is written in small pieces, and the log in large batches.
+  image_.set_model({.write_min = Duration::millis(10), .write_max = Duration::millis(10)});
+  options_.snapshot_step_bytes = 16 * 1024;
+  options_.wal.segment_bytes = 8 * 1024 * 1024;
+  start_and_lead();
+  const std::string value(1'000, 'v');
+  uint64_t sent = 0;
+  uint64_t written = 0;
+  bool is_over = false;
+  const std::function<void()> write_next = [&] {
+    const std::string key = std::to_string(sent++ % 4'000);
+    kv_->write(kv::Put{.key = key, .value = value}, {}, [&](const auto& result, const auto&) {
+      written += result.ok() ? 1 : 0;
+      if (!is_over) {
+        write_next();
+      }
+    });
+  };
+  for (int writer = 0; writer < 200; ++writer) {
+    write_next();
+  }
+  uint64_t longest_log = 0;
+  EXPECT_TRUE(run_until(Duration::seconds(60), [&] {
+    longest_log = std::max(longest_log, log_bytes() == UINT64_MAX ? 0 : log_bytes());
+    return node_->counters().throttled_micros > 3'000'000;
+  }));
+  is_over = true;
+  EXPECT_TRUE(run_until(Duration::seconds(5), [&] { return written == sent; }));
+  EXPECT_LT(longest_log, 3 * node_->group(kGroup)->machine().memory_bytes());
+  EXPECT_TRUE(run_until(Duration::seconds(30), [this] {
+    return node_->peers().report_of(NodeId(1)).write_rate_max == 0;
+  }));
+  stop();
+}
+
+TEST(SnapshotBacklog, the_groups_that_are_behind_share_half_of_the_rate_of_snapshots) {
+  SnapshotBacklog backlog;
+  const Instant now = Instant() + Duration::seconds(10);
+  backlog.on_snapshot_begun(now - Duration::seconds(2));
+  backlog.on_snapshot_written(8'000, now);
+  EXPECT_EQ(backlog.write_rate_max(now), 0u);
+  backlog.set_behind(GroupId(1), true);
+  EXPECT_EQ(backlog.write_rate_max(now), 2'000u);
+  backlog.set_behind(GroupId(2), true);
+  EXPECT_EQ(backlog.write_rate_max(now), 1'000u);
+  EXPECT_EQ(backlog.write_rate_max(now + SnapshotBacklog::kStalledAfter), 0u);
+}
+
+}  // namespace
+}  // namespace quorate::node

@@ -1,0 +1,333 @@
+// SPDX-License-Identifier: Apache-2.0
+// Forwarder and Repeater: send requests to the node that can serve them, and retry on failure.
+//
+// Any node accepts any request. If another node leads the group, the request is forwarded in one
+// hop: a receiver that is not the leader responds with kNotLeader and a leader hint, and the sender
+// retries there. While no leader is known, the request is parked and retried until its deadline.
+//
+// Retries preserve the order of a group's commands. A command that must be retried waits in the
+// group's queue (Line), and later commands queue up behind it. The first command is sent alone, as
+// a "probe" that finds the leader. When a leader has accepted the probe, the others follow at once,
+// in order. If the probe gets no response in time (for example, the leader is suspended), its
+// outcome is unknown and the next command becomes the probe. The timeout is shorter if the probe
+// went to a guessed node and a different node turns out to be the leader. If a rejection arrives
+// for a probe that has timed out, that probe fails with kUnavailable. Later commands have overtaken
+// it, so a retry would change the order.
+//
+//   start()       the group has no queue  send
+//                 the group has a queue   append to the queue
+//                 an outcome is open      append; the queue waits for the outcome
+//   take_back()   command is in no log    enqueue, and send the head of the queue
+//   rejected      no leader, link down    enqueue, and retry after a pause
+//
+// An outcome is "open" if this node was the leader and does not know yet whether its last proposals
+// were committed. If a new leader overwrites those proposals, they return to the head of the queue
+// and are sent again. But if this node has already forwarded a later command, the proposals fail,
+// because a retry would change the order.
+//
+// If the link breaks after a command was sent, the command is in doubt: it may have been applied.
+// Without an idempotency key it fails with kUnknownOutcome. With a key it is sent again, because
+// the group deduplicates it. Groups remember keys only for a limited time, so the retry carries the
+// command's age. If the retry is rejected, the first attempt may still have been applied, so the
+// caller gets kUnknownOutcome and not the rejection. A command that carries a node's session id is
+// retried only by that node (see Repeater).
+#pragma once
+
+#include <cstdint>
+#include <deque>
+#include <map>
+#include <memory>
+#include <optional>
+#include <set>
+#include <string>
+#include <string_view>
+#include <unordered_map>
+#include <vector>
+
+#include "base/ids.h"
+#include "base/status.h"
+#include "base/time.h"
+#include "node/runtime/context.h"
+#include "state/batch.h"
+#include "state/proposer.h"
+#include "state/registry.h"
+
+namespace quorate::node {
+
+enum class ForwardKind : uint8_t {
+  kCommand = 1,
+  kQuery = 2,
+  kHeartbeat = 3,
+  kFetch = 5,         // a linearizable query with a cacheable response (cache_gate.h)
+  kHomeRead = 6,      // a cacheable read of an unreplicated cache entry (home_calls.h)
+  kChange = 7,        // a write of an unreplicated cache entry, which bypasses the log
+  kNotification = 8,  // tells a node that the group applied an entry; never retried
+};
+
+// A request that is being forwarded. It owns its bytes, because it may have to be sent again.
+struct Forwarded {
+  ForwardKind kind = ForwardKind::kCommand;
+  GroupId group;
+  state::ServiceId service = {};
+  SessionId session;
+  uint64_t sequence = 0;
+  state::CommandKey key;
+  uint8_t level = 0;  // the format level that a replica needs to apply the command
+  state::ReadMode mode;
+  uint32_t user = 0;  // see Query::user
+  std::string body;
+  // A message to another node carries the deadline as the remaining time, because nodes do not
+  // share a monotonic clock.
+  Instant deadline;
+  NodeId asked_by;  // the node that forwarded the request; zero if it comes from this node
+  state::Done done;
+  uint32_t attempts = 0;
+  Instant sent_at;  // when it was last sent to another node
+  // While the leader is uncertain, only the first queued command of a group is sent, as a "probe".
+  // This field is the id of that probe, or zero if the request is not a probe.
+  uint64_t probe = 0;
+  bool is_internal = false;  // see state::Command::is_internal; not sent to other nodes
+  bool in_doubt = false;     // an earlier attempt may have been applied; see put_in_doubt()
+};
+
+// These build a Forwarded that owns a copy of the command's or query's body.
+[[nodiscard]] std::unique_ptr<Forwarded> to_forward(const state::Command& command, Instant deadline,
+                                                    state::Done done);
+[[nodiscard]] std::unique_ptr<Forwarded> to_forward(ForwardKind kind, const state::Query& query,
+                                                    Instant deadline, state::Done done);
+// Converts a request back into a Command, whose body points into `request`.
+[[nodiscard]] state::Command command_of(const Forwarded& request, Instant now);
+
+struct ForwardAnswer {
+  Status status;
+  NodeId leader;  // with kNotLeader: the node to try next, or zero if none is known
+  state::Origin origin;
+  std::string_view answer;  // points into the bytes that were passed to decode_answer()
+};
+
+[[nodiscard]] std::string encode_request(const Forwarded& request, Duration left);
+[[nodiscard]] Result<Forwarded> decode_request(std::string_view bytes, Instant now);
+[[nodiscard]] std::string encode_answer(const ForwardAnswer& answer);
+[[nodiscard]] Result<ForwardAnswer> decode_answer(std::string_view bytes);
+
+// Encodes a request that is addressed to a node itself and not to one of its groups; see
+// Requests::ask().
+[[nodiscard]] std::string encode_question(std::string_view question);
+// Decodes a request that is addressed to the node itself. Returns nullopt if the bytes are
+// malformed, or if the request is addressed to a group.
+[[nodiscard]] std::optional<std::string_view> decode_question(std::string_view bytes);
+
+// The interface through which Forwarder and Repeater call back into the local node.
+class ForwardRoutes {
+ public:
+  virtual ~ForwardRoutes() = default;
+  // Serves the request on this node if possible. If not, returns false and does not modify
+  // `request`.
+  [[nodiscard]] virtual bool serve_here(Forwarded& request) = 0;
+  // Returns an error if the request must fail instead of being sent or served now.
+  [[nodiscard]] virtual Status check_attempt(const Forwarded&) const { return {}; }
+  // outcome_open() returns true if this node has lost the group's leadership and does not yet know
+  // whether its last proposals were committed. Those proposals may need a retry, so later commands
+  // should wait to keep the order. If a later command is forwarded anyway, overtake() is called,
+  // and the earlier proposals are then no longer retried.
+  [[nodiscard]] virtual bool outcome_open(GroupId group) = 0;
+  virtual void overtake(GroupId group) = 0;
+  // The node that probably leads the group; zero if none is known.
+  [[nodiscard]] virtual NodeId leader_of(GroupId group) = 0;
+  [[nodiscard]] virtual bool peer_alive(NodeId) const { return true; }
+  [[nodiscard]] virtual Duration round_trip() const { return {}; }
+  // Returns a live node that has a replica of the group and a much shorter round trip from here
+  // than the leader. Returns zero if there is no such node.
+  [[nodiscard]] virtual NodeId nearer_holder_of(GroupId) { return {}; }
+  // The nodes with a replica of the group. Used when no leader is known.
+  [[nodiscard]] virtual std::vector<NodeId> holders_of(GroupId group) = 0;
+  // Sends the request and calls `done` once: with the encoded response, with kUnavailable if the
+  // request was never sent, or with kUnknownOutcome if it was sent and no response arrived.
+  virtual void call(NodeId target, std::string request, Duration timeout,
+                    UniqueFunction<void(const Status&, std::string_view)> done) = 0;
+  [[nodiscard]] virtual Instant now() const = 0;
+};
+
+// Chooses the node to which a request goes.
+class Targets {
+ public:
+  Targets(ForwardRoutes& routes, NodeId self) : routes_(routes), self_(self) {}
+
+  // Returns the node to try next: the group's leader if it is known, and otherwise a different
+  // replica for each attempt. Returns zero if there is no other node to try.
+  [[nodiscard]] NodeId of(const Forwarded& request);
+  // Records that the node `asked` is not the leader and has named `leader` instead. `leader` is
+  // zero if that node knows no leader.
+  void learn(GroupId group, NodeId asked, NodeId leader);
+  void forget(GroupId group) { hints_.erase(group); }
+
+ private:
+  ForwardRoutes& routes_;
+  const NodeId self_;
+  // Leader hints from kNotLeader responses, for groups without a replica on this node.
+  std::unordered_map<GroupId, NodeId> hints_;
+};
+
+class Forwarder {
+ public:
+  Forwarder(ForwardRoutes& routes, NodeId self)
+      : routes_(routes), self_(self), targets_(routes, self) {}
+  ~Forwarder() { *alive_ = false; }
+  Forwarder(const Forwarder&) = delete;
+  Forwarder& operator=(const Forwarder&) = delete;
+
+  void start(std::unique_ptr<Forwarded> request);
+  // Queues a command that this node accepted as the leader but can no longer commit. The command is
+  // in no Raft log, so a retry is safe. It will be sent before the group's later commands. With
+  // `first`, it is put at the head of the queue, and sending waits for go_on() or the next tick.
+  // Without `first`, it is appended, and sending may start at once.
+  void take_back(std::unique_ptr<Forwarded> request, bool first);
+  // Resumes sending the group's queued commands. A former leader calls this once it knows whether
+  // its last proposals were committed.
+  void go_on(GroupId group) { try_first(group); }
+  // True while commands of the group are queued here, so that a new one must queue behind them.
+  [[nodiscard]] bool has_line(GroupId group) const { return lines_.contains(group); }
+  // Called when a group has elected or lost a leader, so that the next tick retries the waiting
+  // requests.
+  void leader_changed() { retry_at_ = Instant(); }
+  // Fails all waiting requests with `status`.
+  void refuse_all(const Status& status);
+  // Retries the requests that wait for a leader, and fails those whose deadline has passed.
+  void tick(Instant now);
+  [[nodiscard]] size_t parked() const { return parked_.size() + in_lines_; }
+  [[nodiscard]] uint64_t sent() const { return sent_; }
+
+ private:
+  using Requests = std::deque<std::unique_ptr<Forwarded>>;
+  // The queue of one group's commands that wait for a retry. The first command is sent alone, as a
+  // "probe" that finds the leader. The others wait until a leader has accepted it, so that they
+  // cannot overtake it.
+  struct Line {
+    Requests waiting;
+    uint64_t probe = 0;  // the id of the probe in flight, or zero
+    NodeId guessed;      // the probe's target, if it was not the known leader
+    Instant probed_at;
+    // The time at which the queue was paused. A former leader pauses the queue until it knows
+    // whether its last proposals were committed; see outcome_open().
+    Instant held_since = Instant::never();
+  };
+  enum class AttemptResult : uint8_t { kTaken, kSent, kNobody };
+
+  // Serves the request here (kTaken) or sends it to another node (kSent). Returns kNobody, and
+  // leaves `request` with the caller, if there is no node to send it to.
+  [[nodiscard]] AttemptResult attempt_once(std::unique_ptr<Forwarded>& request);
+  void attempt(std::unique_ptr<Forwarded> request);
+  void answered(std::unique_ptr<Forwarded> request, NodeId target, const Status& status,
+                std::string_view bytes);
+  void park(std::unique_ptr<Forwarded> request);
+  void stand_in_line(std::unique_ptr<Forwarded> request, bool first);
+  void try_first(GroupId group);
+  [[nodiscard]] bool holds(GroupId group, Line& line);
+  void follow(GroupId group);
+  void end_late(Requests& requests, Instant now);
+  void maintain_line(GroupId group, Instant now);
+  // Returns the timeout for the probe, the queued command that is sent alone to find the leader.
+  // After this timeout, the next queued command becomes the probe.
+  [[nodiscard]] Duration retry_timeout(GroupId group, const Line& line);
+  [[nodiscard]] bool is_probe(const Forwarded& request) const;
+  // Returns true if `request` is its group's probe, the command that was sent alone to find the
+  // leader. In that case, also records that no probe is in flight any more.
+  [[nodiscard]] bool end_probe(const Forwarded& request);
+  void end(Forwarded& request, const Status& status);
+
+  ForwardRoutes& routes_;
+  const NodeId self_;
+  Targets targets_;
+  Requests parked_;  // waiting requests other than commands, whose order does not matter
+  std::map<GroupId, Line> lines_;  // waiting commands, in order, for each group
+  size_t in_lines_ = 0;
+  uint64_t probes_ = 0;
+  // The ids of commands that were sent to find the leader (probes) and timed out. Later commands
+  // have overtaken them, so they must not be retried.
+  std::set<uint64_t> passed_;
+  Instant retry_at_;
+  uint64_t sent_ = 0;
+  std::shared_ptr<bool> alive_ = std::make_shared<bool>(true);
+};
+
+// Repeater: forwards the commands that carry this node's session id (kOwnSession), and retries them
+// after failures. The group uses the session id to detect duplicates, so a retry never applies a
+// command twice. A client of this node therefore sees a leader failover only as a delay.
+//
+//   start() --> a slot (state/slots.h) --> sent --> answered: the slot is free
+//                       ^                    |
+//                       +---- waits <--------+-- refused: nothing was done
+//                                            +-- in doubt: the link broke, the node is silent, or
+//                                                the leader has changed
+//
+// Only the response to the latest attempt counts. A node that receives a command from a Repeater
+// never forwards that command further. The commands need not stay in order, so Repeater, unlike
+// Forwarder, has no queue. A command fails with kUnknownOutcome
+//   - if it is in doubt at its deadline;
+//   - if it was applied, but the leader caught up by snapshot and does not have the result;
+//   - if two leaders died while executing it before replication, as they do with a Lua script.
+//     The command may have caused the crashes.
+
+class Repeater {
+ public:
+  struct Self {
+    NodeId node;
+    SessionId session;  // unique across all nodes and all their restarts
+  };
+
+  // The references must outlive the Repeater.
+  Repeater(ForwardRoutes& routes, const state::Registry& registry, Counters& counters, Self self)
+      : routes_(routes),
+        registry_(registry),
+        counters_(counters),
+        self_(self),
+        targets_(routes, self.node) {}
+  ~Repeater() { *alive_ = false; }
+  Repeater(const Repeater&) = delete;
+  Repeater& operator=(const Repeater&) = delete;
+
+  void start(std::unique_ptr<Forwarded> request);
+  // Called when a group has elected or lost a leader, so that the next tick checks which commands
+  // must be sent again.
+  void leader_changed() { next_check_at_ = Instant(); }
+  void tick(Instant now);
+  // Fails the commands that wait to be sent.
+  void refuse_waiting(const Status& status);
+
+  [[nodiscard]] bool is_idle() const { return free_.size() == slots_.size(); }
+
+ private:
+  struct Slot {
+    std::unique_ptr<Forwarded> request;  // null: the slot is free
+    state::Done done;
+    uint64_t generation = 0;
+    uint64_t attempt = 0;  // the id of the attempt in flight; zero while waiting for a retry
+    NodeId target;
+    uint32_t leaders_lost = 0;
+  };
+
+  void send(uint32_t number);
+  void on_reply(uint32_t number, const Status& status, std::string_view bytes);
+  void on_answer(uint32_t number, const ForwardAnswer& answer);
+  // Stops waiting for a response to the command in slots_[number], and records that the command may
+  // have been applied.
+  void doubt(uint32_t number, bool is_target_lost);
+  void refuse(uint32_t number, const Status& status);
+  void end(uint32_t number, const ForwardAnswer& answer);
+
+  ForwardRoutes& routes_;
+  const state::Registry& registry_;
+  Counters& counters_;
+  const Self self_;
+  Targets targets_;
+  std::vector<Slot> slots_;
+  // Each command in flight occupies a numbered slot, and groups store deduplication state for each
+  // slot (state/slots.h). These are the free slots. The most recently freed one is reused first,
+  // which keeps the number of slots small.
+  std::vector<uint32_t> free_;
+  uint64_t attempts_ = 0;
+  Instant next_check_at_;
+  std::shared_ptr<bool> alive_ = std::make_shared<bool>(true);
+};
+
+}  // namespace quorate::node

@@ -1,0 +1,180 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "node/request/pacer.h"
+
+#include <gtest/gtest.h>
+
+#include <string>
+
+namespace quorate::node {
+namespace {
+
+constexpr uint64_t kMebibyte = 1024 * 1024;
+
+class Heavy : public ::testing::Test {
+ protected:
+  void add(const std::string& name, uint64_t work, uint64_t key, uint64_t size = 10) {
+    commands_.add({.group = GroupId(1),
+                   .touched = {.lines = {coherence::LineId(key)}},
+                   .work = work,
+                   .size = size,
+                   .user = user_,
+                   .latest = now_ + Duration::seconds(10),
+                   .go = [this, name](const Status& status, uint64_t number) {
+                     log_ += status.ok() ? name + " " : "no " + name + " ";
+                     last_ = number;
+                   }});
+  }
+  // Advances time, and returns the names of the commands admitted since the last call.
+  std::string after(Duration span) {
+    now_ = now_ + span;
+    commands_.advance(now_);
+    return std::exchange(log_, {});
+  }
+
+  HeavyCommands commands_;
+  Instant now_ = Instant() + Duration::seconds(1);
+  std::string log_;
+  uint64_t last_ = 0;
+  uint32_t user_ = 0;
+};
+
+TEST_F(Heavy, a_command_waits_if_comparing_its_keys_would_take_long) {
+  const auto keys = [](size_t count, uint64_t key) {
+    return TouchedKeys{.lines = std::vector(count, coherence::LineId(key))};
+  };
+  for (int count = 0; count < 10; ++count) {
+    commands_.add({.group = GroupId(1), .touched = keys(10'000, 1), .work = 8 * kMebibyte});
+  }
+  EXPECT_FALSE(commands_.holds(GroupId(1), keys(10, 2)));
+  EXPECT_TRUE(commands_.holds(GroupId(1), keys(100, 2)));
+  EXPECT_FALSE(commands_.holds(GroupId(2), keys(100, 2)));
+}
+
+TEST_F(Heavy, large_commands_go_one_after_the_other_with_pauses) {
+  add("a", 8 * kMebibyte, 1);
+  add("b", 8 * kMebibyte, 2);
+  EXPECT_EQ(after({}), "a ");
+  EXPECT_EQ(after(Duration::millis(40)), "") << "a has no outcome yet";
+  commands_.ended(last_, now_);
+  EXPECT_EQ(after(Duration::millis(39)), "") << "where a took long, b would delay others";
+  EXPECT_EQ(after(Duration::millis(1)), "b ");
+  commands_.ended(last_, now_);
+  add("c", 8 * kMebibyte, 3);
+  EXPECT_EQ(after(Duration::millis(20)), "") << "others need the time";
+  EXPECT_EQ(after(Duration::millis(20)), "c ");
+}
+
+TEST_F(Heavy, a_command_that_asks_for_too_much_is_refused_and_holds_up_nobody_for_long) {
+  add("a", 5'000 * kMebibyte, 1);
+  add("b", 8 * kMebibyte, 2);
+  EXPECT_EQ(after({}), "a ");
+  commands_.ended(last_, now_);
+  EXPECT_EQ(after(Duration::millis(500)), "b ");
+}
+
+TEST_F(Heavy, users_take_turns_and_a_late_one_has_saved_up_none) {
+  std::string order;
+  const auto add_all = [&](uint32_t user, std::string_view names) {
+    user_ = user;
+    for (const char name : names) {
+      add({name}, 8 * kMebibyte, 1);
+    }
+  };
+  const auto release = [&](int count) {
+    for (; count > 0; --count) {
+      order += after(Duration::millis(100));
+      commands_.ended(last_, now_);
+    }
+  };
+  add_all(1, "abcdefg");
+  release(3);
+  add_all(2, "XYZ");
+  release(7);
+  EXPECT_EQ(order, "a b c d X e Y f Z g ");
+}
+
+TEST_F(Heavy, several_of_moderate_size_are_under_way_at_once) {
+  for (int number = 0; number < 10; ++number) {
+    add(std::to_string(number), 2 * kMebibyte, static_cast<uint64_t>(number));
+  }
+  std::string all;
+  for (int turn = 0; turn < 10; ++turn) {
+    all += after(Duration::millis(8));
+  }
+  EXPECT_EQ(all, "0 1 2 3 ");
+}
+
+TEST_F(Heavy, a_pause_is_shorter_after_less_work_and_never_long) {
+  for (int number = 0; number < 3; ++number) {
+    add(std::to_string(number), number == 0 ? 2 * kMebibyte : 8 * kMebibyte, 1);
+  }
+  EXPECT_EQ(after({}), "0 ");
+  now_ = now_ + Duration::millis(40);
+  commands_.ended(last_, now_);
+  EXPECT_EQ(after(Duration::millis(9)), "");
+  EXPECT_EQ(after(Duration::millis(1)), "1 ");
+  now_ = now_ + Duration::millis(900);
+  commands_.ended(last_, now_);
+  EXPECT_EQ(after(HeavyCommands::kPauseMax), "2 ");
+}
+
+TEST_F(Heavy, a_pause_may_be_half_as_long) {
+  add("a", 8 * kMebibyte, 1);
+  add("b", 8 * kMebibyte, 2);
+  EXPECT_EQ(after({}), "a ");
+  now_ = now_ + Duration::millis(40);
+  commands_.ended(last_, now_, HeavyCommands::Pause::kHalf);
+  EXPECT_EQ(after(Duration::millis(19)), "");
+  EXPECT_EQ(after(Duration::millis(1)), "b ");
+}
+
+TEST_F(Heavy, commands_on_the_same_key_keep_their_order) {
+  add("a", 8 * kMebibyte, 1);
+  EXPECT_EQ(after({}), "a ");
+  EXPECT_FALSE(commands_.holds(GroupId(1), {.lines = {coherence::LineId(1)}}))
+      << "it is on its way";
+  add("b", 8 * kMebibyte, 2);
+  EXPECT_TRUE(commands_.holds(GroupId(1), {.lines = {coherence::LineId(2)}}));
+  EXPECT_TRUE(commands_.holds(GroupId(1), {.everything = true}));
+  EXPECT_FALSE(commands_.holds(GroupId(1), {.lines = {coherence::LineId(3)}}));
+  EXPECT_FALSE(commands_.holds(GroupId(2), {.lines = {coherence::LineId(2)}}));
+  add("small", 5, 2);
+  EXPECT_EQ(after({}), "");
+  commands_.ended(last_, now_);
+  EXPECT_EQ(after(Duration::millis(40)), "b small ");
+}
+
+TEST_F(Heavy, a_group_without_a_majority_does_not_delay_others_for_long) {
+  add("a", 8 * kMebibyte, 1);
+  add("b", 8 * kMebibyte, 2);
+  EXPECT_EQ(after({}), "a ");
+  EXPECT_EQ(after(HeavyCommands::kTimeout), "b ");
+}
+
+TEST_F(Heavy, the_time_of_the_next_change_is_known_so_that_no_timer_polls) {
+  add("a", 8 * kMebibyte, 1);
+  EXPECT_EQ(commands_.next_change(now_), now_);
+  EXPECT_EQ(after({}), "a ");
+  EXPECT_EQ(commands_.next_change(now_), Instant::never()) << "nothing waits";
+  add("b", 8 * kMebibyte, 2);
+  const Instant expires_at = now_ + HeavyCommands::kTimeout;
+  EXPECT_EQ(after(commands_.next_change(now_) - now_), "") << "a has no outcome";
+  EXPECT_EQ(commands_.next_change(now_), expires_at);
+  commands_.ended(last_, now_);
+  EXPECT_EQ(after(commands_.next_change(now_) - now_ - Duration::nanos(1)), "");
+  EXPECT_EQ(after(Duration::nanos(1)), "b ");
+}
+
+TEST_F(Heavy, what_waits_is_bounded_in_time_and_in_memory) {
+  add("a", 8 * kMebibyte, 1);
+  EXPECT_EQ(after({}), "a ");
+  add("b", 8 * kMebibyte, 1, HeavyCommands::kWaitingBytesMax);
+  add("c", 8 * kMebibyte, 1);
+  EXPECT_EQ(std::exchange(log_, {}), "no c ");
+  now_ = now_ + Duration::seconds(10);
+  EXPECT_EQ(after({}), "no b ");
+  EXPECT_TRUE(commands_.is_idle());
+}
+
+}  // namespace
+}  // namespace quorate::node

@@ -1,0 +1,184 @@
+// SPDX-License-Identifier: Apache-2.0
+// Pacer: throttles requests that make a node write, copy or send megabytes, to protect the latency
+// of other clients. Small requests pass at once, unless a command on the same keys is waiting. A
+// node has three queues (HeavyCommands), named kClients, kLog and kReads. Requests pass through
+// them as follows:
+//
+//   command of a client --> kClients --+--> this node leads --> kLog --> its group
+//                                       \--> the link to the leader --> kLog there
+//   query of a client ----> kReads
+//
+// The queue kClients keeps a node's clients from exhausting that node's network links and memory.
+// The queue kLog protects a leader, which may get a large command from every node at once. With a
+// single queue for both purposes, two nodes that forward to each other would deadlock: each would
+// hold back the other node's command until its own command had finished.
+//
+// A command that waits here has not been proposed yet. If its deadline passes, it fails with
+// kTimeout and has no effect.
+#pragma once
+
+#include <array>
+#include <cstddef>
+#include <cstdint>
+#include <deque>
+#include <memory>
+#include <vector>
+
+#include "base/function.h"
+#include "base/ids.h"
+#include "base/status.h"
+#include "base/time.h"
+#include "node/request/forward.h"
+#include "node/runtime/context.h"
+#include "node/runtime/options.h"
+#include "state/proposer.h"
+
+namespace quorate::node {
+
+// HeavyCommands: one queue of the Pacer. It decides when this node may send a heavy command. A
+// command is heavy if it makes each replica write or copy megabytes, such as an APPEND to a large
+// value.
+//
+// A replica applies a command in one step, and all other clients wait meanwhile. So the node leaves
+// pauses between heavy commands, however many clients send them. Small commands overtake the
+// waiting ones, unless they touch the same keys.
+//
+// The pause after a command grows with the time that the command took, because a slow disk or a
+// busy machine delays other clients as well.
+//
+// The class is pure: the caller passes in the time.
+class HeavyCommands {
+ public:
+  // A command counts as heavy if it makes a replica write or copy at least this many bytes. Smaller
+  // commands wait only behind commands on the same keys. The threshold is just high enough that a
+  // batch of pipelined Redis commands (src/resp/pipeline.cc) is not heavy because of its size.
+  static constexpr uint64_t kHeavyBytes = 1'250'000;
+  // The maximum rate at which this node's heavy commands may make replicas write or copy bytes. A
+  // replica copies several GiB per second, so even several nodes use only a small share of its
+  // time.
+  static constexpr uint64_t kBytesPerSecond = 256 * 1024 * 1024;
+  // The maximum number of bytes that the heavy commands in flight may write or copy in total. A
+  // larger command is still sent, but alone. The limit keeps large entries from piling up in the
+  // log when the network or a disk is slow.
+  static constexpr uint64_t kUnderWayMax = 8 * 1024 * 1024;
+  // The limit on the total size of waiting commands; further ones are rejected. It is one second of
+  // work at kBytesPerSecond.
+  static constexpr uint64_t kWaitingBytesMax = 256 * 1024 * 1024;
+  // The node pauses after each heavy command, so that other clients get a turn. After a command of
+  // kUnderWayMax bytes, the pause is as long as the command took, and after a smaller command it is
+  // proportionally shorter. This is the upper limit.
+  static constexpr Duration kPauseMax = Duration::millis(250);
+  // kWhole selects the normal pause between heavy commands (see kPauseMax), and kHalf halves it.
+  // The leader's queue uses kHalf, because its commands were already throttled on the nodes that
+  // received them from clients.
+  enum class Pause : uint8_t { kWhole = 1, kHalf = 2 };
+  // The bytes in flight are limited for all groups together (kUnderWayMax). A command without a
+  // result stops counting after this time, so that a group without a majority cannot block others.
+  static constexpr Duration kTimeout = Duration::seconds(1);
+
+  struct Command {
+    GroupId group = {};
+    TouchedKeys touched = {};  // the keys that it may change
+    uint64_t work = 0;         // the bytes that each replica writes and copies
+    uint64_t size = 0;         // the memory that it needs while it waits
+    uint32_t user = 0;         // see Query::user; zero for all writes, which must stay in order
+    Instant latest = {};       // it is rejected if it cannot be sent before this time
+    // Called exactly once: with success when the command may be sent, or with an error if it is
+    // rejected. After a success, pass `number` to ended() when the command has finished.
+    UniqueFunction<void(const Status&, uint64_t number)> go = {};
+  };
+
+  [[nodiscard]] bool is_idle() const { return waiting_.empty(); }
+  // True if a waiting command may change one of these keys, or if there are too many to compare.
+  [[nodiscard]] bool holds(GroupId group, const TouchedKeys& touched) const;
+  // Queues the command until advance() releases it, or rejects it if the queue is full. Users take
+  // turns, and the commands of one user keep their order.
+  void add(Command command);
+  // Releases the commands that may be sent now, and fails those that have waited too long.
+  void advance(Instant now);
+  // Returns when advance() should be called next. add() and ended() may change that time.
+  [[nodiscard]] Instant next_change(Instant now) const;
+  // Reports that the command with this number has finished.
+  void ended(uint64_t number, Instant now, Pause length = Pause::kWhole);
+
+ private:
+  struct Waiting : Command {
+    uint64_t round;  // a user has at most one command in each round
+  };
+  struct Sent {
+    uint64_t number;
+    uint64_t work;
+    Instant at;
+  };
+
+  void end_late(Instant now);
+  void forget_silent(Instant now);
+  [[nodiscard]] bool may_go(uint64_t work, Instant now) const;
+  [[nodiscard]] uint64_t send(uint64_t work, Instant now);
+
+  std::deque<Waiting> waiting_;  // sorted by round
+  uint64_t round_ = 0;           // the round of the command that was released last
+  uint64_t waiting_bytes_ = 0;
+  std::vector<Sent> under_way_;
+  uint64_t last_number_ = 0;
+  Instant free_at_;  // the earliest time for the next heavy command
+};
+
+class Pacer {
+ public:
+  class Host {
+   public:
+    [[nodiscard]] virtual bool leads(GroupId group) const = 0;
+    // Returns the local replica's state machine, which may be stale, for estimating costs. The
+    // result is empty if this node has no replica. With `must_rest`, it is also empty while a
+    // long-running command is only partly applied.
+    [[nodiscard]] virtual state::LocalRead peek(GroupId group, state::ServiceId service,
+                                                bool must_rest) = 0;
+    // Resumes a request that has finished waiting. The host must eventually call `request->done`.
+    virtual void pass(std::unique_ptr<Forwarded> request) = 0;
+
+   protected:
+    ~Host() = default;
+  };
+
+  Pacer(Context& context, Host& host) : context_(context), host_(host) {}
+  ~Pacer();
+  Pacer(const Pacer&) = delete;
+  Pacer& operator=(const Pacer&) = delete;
+
+  // try_defer() returns false if the request need not wait; the caller then runs the request and
+  // keeps `done`. If the result is true, the Pacer has taken over the request and `done`. The Pacer
+  // calls Host::pass() when the request may proceed, possibly before try_defer() returns.
+  [[nodiscard]] bool try_defer(const state::Command& command, state::Done& done);
+  [[nodiscard]] bool try_defer(const state::Query& query, state::Done& done);
+  // The overload of try_defer() for a command that another node has forwarded.
+  [[nodiscard]] bool try_defer(Forwarded& command);
+
+ private:
+  enum Queue : uint8_t { kClients, kLog, kReads, kQueues };
+
+  [[nodiscard]] uint64_t work_of(const state::Command& command);
+  [[nodiscard]] uint64_t work_of(const state::Query& query, state::Done& done);
+  [[nodiscard]] TouchedKeys touched_by(const state::Command& command) const;
+  // True if `command` must not overtake `queue`, because a command there may change one of its
+  // keys.
+  [[nodiscard]] bool holds(Queue queue, const state::Command& command) const;
+  [[nodiscard]] bool must_enter(const state::Command& command) const;
+  void enter(std::unique_ptr<Forwarded> command);
+  void wait(Queue queue, std::unique_ptr<Forwarded> request, uint64_t work);
+  void release(Queue queue, std::unique_ptr<Forwarded> request, uint64_t number);
+  // Sets the timer for the next time at which a request can be released or times out.
+  void arm();
+
+  Context& context_;
+  Host& host_;
+  std::array<HeavyCommands, kQueues> queues_;
+  // The number of range scans in flight, indexed by group id modulo 64. A scan is throttled only if
+  // another one is in flight.
+  std::array<uint32_t, 64> searches_ = {};
+  env::TimerId timer_ = env::TimerId::kNone;
+  Instant timer_at_ = Instant::never();
+  std::shared_ptr<bool> alive_ = std::make_shared<bool>(true);  // guards late callbacks
+};
+
+}  // namespace quorate::node

@@ -1,0 +1,457 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "node/request/requests.h"
+
+#include <algorithm>
+#include <utility>
+
+#include "base/prng.h"
+#include "meta/types.h"
+#include "node/replica/replicas.h"
+#include "node/replica/turns.h"
+#include "node/runtime/peers.h"
+
+namespace quorate::node {
+
+Requests::Requests(const World& world, Context& context, const Parts& parts, uint64_t incarnation)
+    : context_(context),
+      registry_(world.registry),
+      replicas_(parts.replicas),
+      peers_(parts.peers),
+      turns_(parts.turns),
+      failure_(parts.failure),
+      founding_(parts.founding),
+      outbox_(parts.outboxes.ordered()),
+      calls_(world.clock, world.timer, outbox_),
+      forwarder_(*this, context.options.id),
+      repeater_(*this, world.registry, context.counters,
+                {context.options.id,
+                 state::session_of_node(mix64(incarnation) + mix64(context.options.id.value()))}),
+      pacer_(context, *this),
+      notifications_(parts.listeners,
+                     [this](NodeId peer, GroupId id) { send_notification(peer, id); }) {
+  calls_.set_handler([this](NodeId from, std::string_view request, rpc::Calls::Answer answer) {
+    on_call(from, request, std::move(answer));
+  });
+}
+
+void Requests::propose(const state::Command& command, state::Done&& done) {
+  if (refuses_clients() && !command.is_internal) {
+    return refuse_client(command.group, done);
+  }
+  if (pacer_.try_defer(command, done)) {
+    return;
+  }
+  if (Group* const here = taker_of(command); here != nullptr) {
+    return here->writes().add(command, std::move(done), context_.now + command.timeout);
+  }
+  forward(to_forward(command, now() + command.timeout, std::move(done)));
+}
+
+void Requests::query(const state::Query& query, state::Done done) {
+  if (query.mode.wants_notification) {
+    notifications_.expect(query.group);
+  }
+  recheck_on_completion(query, done);
+  if (query.is_internal || refuses_clients() || !pacer_.try_defer(query, done)) {
+    forwarder_.start(
+        to_forward(ForwardKind::kQuery, query, now() + query.timeout, std::move(done)));
+  }
+}
+
+// An eventual read is harmless if the replica has received nothing since the refusal began. It is
+// also harmless in the meta group: a replica that has missed a revocation has no later entry
+// either.
+bool Requests::refuses_read(GroupId id, state::ReadMode mode) const {
+  if (!refuses_clients()) {
+    return false;
+  }
+  const Group* const here = replicas_.find(id);
+  if (mode.consistency != state::Consistency::kEventual || here == nullptr ||
+      !here->state().is_whole()) {
+    return true;
+  }
+  const auto since = replicas_.leaderless().find(id);
+  const bool is_cut_off = here->raft().leader().none() && since != replicas_.leaderless().end() &&
+                          since->second <= serves_clients_until_;
+  return !is_cut_off && id != meta::kMetaGroup;
+}
+
+Status Requests::check_attempt(const Forwarded& request) const {
+  if (!refuses_clients() || request.is_internal ||
+      (request.kind == ForwardKind::kQuery &&
+       !refuses_read(request.group, mode_of(request.group, request.service, request.mode)))) {
+    return Status::success();
+  }
+  return Status(Code::kUnavailable, kRightsUnconfirmed);
+}
+
+void Requests::refuse_client(GroupId id, state::Done& done) const {
+  done(Status(Code::kUnavailable, kRightsUnconfirmed), {}, {id, {}, {}, context_.options.id});
+}
+
+// Routes a request that was delayed by throttling (Pacer). Routing comes after the delay, because
+// the leader may change in the meantime.
+void Requests::pass(std::unique_ptr<Forwarded> request) {
+  if (request->asked_by.none() && !check_attempt(*request).ok()) {
+    return refuse_client(request->group, request->done);
+  }
+  if (request->kind != ForwardKind::kCommand) {
+    return forwarder_.start(std::move(request));
+  }
+  const state::Command command = command_of(*request, context_.now);
+  if (Group* const here = taker_of(command); here != nullptr) {
+    return here->writes().add(command, std::move(request->done), request->deadline);
+  }
+  forward(std::move(request));
+}
+
+// Returns the local replica if it is the leader and can propose the command now, or else null. A
+// command must not overtake earlier commands of its group that wait in the forwarder for a retry.
+// Commands that the node retries automatically (kOwnSession) are exempt, because they may be
+// applied in any order.
+Group* Requests::taker_of(const state::Command& command) const {
+  Group* const here = replicas_.find(command.group);
+  const bool takes = here != nullptr && here->leads() && failure_.ok() &&
+                     (command.session == state::kOwnSession || !forwarder_.has_line(command.group));
+  return takes ? here : nullptr;
+}
+
+void Requests::forward(std::unique_ptr<Forwarded> command) {
+  context_.counters.forwarded += command->asked_by.none() ? 1 : 0;
+  watch_for_timeout(*command);
+  if (command->session == state::kOwnSession) {
+    repeater_.start(std::move(command));
+  } else {
+    forwarder_.start(std::move(command));
+  }
+}
+
+// Makes a forwarded write report its timeout.
+void Requests::watch_for_timeout(Forwarded& command) {
+  const std::string_view body = state::without_stand_in(state::without_routing(command.body));
+  if (registry_.has(command.service) &&
+      registry_.empty(command.service).effort_of(body) == state::Effort::kSpeculative) {
+    return;
+  }
+  command.done = [this, group = command.group, begun = now(), done = std::move(command.done)](
+                     const Status& status, std::string_view answer,
+                     const state::Origin& origin) mutable {
+    if (!status.ok()) {
+      note_timeout(group, {begun});
+    }
+    done(status, answer, origin);
+  };
+}
+
+void Requests::note_timeout(GroupId id, const TimedOutRequest& request) {
+  constexpr Duration kTimeout = Duration::seconds(2);
+  const Group* const here = replicas_.find(id);
+  if (now() - request.begun < RequestTimeout::kWaitMin ||
+      (here != nullptr && !here->counts_timeout(request))) {
+    return;
+  }
+  if (here != nullptr && !request.may_be_self_inflicted) {
+    context_.request_timeout = {id, now()};
+    return;
+  }
+  const std::string query = encode_timeout_query(request, now());
+  read(ForwardKind::kQuery, {id, state::ServiceId::kNode, {}, query, kTimeout},
+       [this, id](const Status& status, std::string_view answer, const state::Origin&) {
+         // A node without a replica has no other way to notice that the group has no leader.
+         const bool is_leaderless =
+             status.code() == Code::kUnavailable && replicas_.find(id) == nullptr;
+         if (is_leaderless || (status.ok() && state::code_of(answer) == Code::kOk)) {
+           context_.request_timeout = {id, now()};
+         }
+       });
+}
+
+Term Requests::term_led(GroupId id) const { return replicas_.term_led(id); }
+
+bool Requests::leads(GroupId id) const { return !term_led(id).none(); }
+
+void Requests::read(ForwardKind kind, const state::Query& query, state::Done done) {
+  if (kind != ForwardKind::kChange) {
+    recheck_on_completion(query, done);
+  }
+  forwarder_.start(to_forward(kind, query, now() + query.timeout, std::move(done)));
+}
+
+// A read can wait in the local replica until the node has reconnected, and then return new data.
+void Requests::recheck_on_completion(const state::Query& query, state::Done& done) const {
+  if (query.is_internal || serves_clients_until_ == Instant::never()) {
+    return;
+  }
+  done = [this, id = query.group, service = query.service, mode = query.mode,
+          done = std::move(done)](const Status& status, std::string_view answer,
+                                  const state::Origin& origin) mutable {
+    if (status.ok() && refuses_read(id, mode_of(id, service, mode))) {
+      return refuse_client(id, done);
+    }
+    done(status, answer, origin);
+  };
+}
+
+void Requests::take_back(GroupId id, const state::BatchCommand& command, state::Done done,
+                         TakenBack how) {
+  const bool is_own = command.session == state::kOwnSession;
+  // This node accepted the command but is no longer the leader. A session deduplicates the retries
+  // of the node that sent the command, and only that node may retry (Repeater in forward.h). So a
+  // command with a session id is rejected instead of forwarded.
+  if (!is_own && !command.session.none()) {
+    done(Status(Code::kNotLeader, "this node does not lead the group any more"), {},
+         {id, {}, {}, context_.options.id});
+    return;
+  }
+  ++context_.counters.forwarded;
+  auto request = to_forward({id,
+                             command.service,
+                             command.session,
+                             command.sequence,
+                             command.body,
+                             {},
+                             command.key,
+                             command.level},
+                            how.deadline, std::move(done));
+  if (is_own) {
+    repeater_.start(std::move(request));
+  } else {
+    forwarder_.take_back(std::move(request), how.first);
+  }
+}
+
+// The read counts as internal, because the callback of a client's read already includes
+// recheck_on_completion().
+void Requests::hand_on(GroupId id, WaitingRead waiting) {
+  const Duration left = waiting.deadline - context_.clock.now();
+  read(ForwardKind::kQuery,
+       {id, waiting.service, {}, waiting.body, left, waiting.user, /*is_internal=*/true},
+       std::move(waiting.done));
+}
+
+state::LocalRead Requests::read_here(GroupId id, state::ServiceId service, state::ReadMode mode) {
+  Group* const here = replicas_.find(id);
+  if (here == nullptr) {
+    return {};
+  }
+  mode = mode_of(id, service, mode);
+  state::LocalRead read = !failure_.ok() || refuses_read(id, mode)
+                              ? state::LocalRead{}
+                              : here->queries().read_here(service, mode);
+  if (read.machine == nullptr) {
+    read.now = here->state().time_at(context_.now);
+  }
+  return read;
+}
+
+state::LocalRead Requests::peek(GroupId id, state::ServiceId service, bool must_rest) {
+  Group* const here = replicas_.find(id);
+  return here == nullptr ? state::LocalRead{} : here->state().peek(service, must_rest);
+}
+
+// Downgrades a read to eventual consistency if Options::minority_reads allows it and the group has
+// had no leader for a few seconds. The exception is a replica that has not seen any leader since
+// startup, because that replica may not have replayed its log yet.
+state::ReadMode Requests::mode_of(GroupId id, state::ServiceId service,
+                                  state::ReadMode asked) const {
+  constexpr Duration kElectionsTake = Duration::seconds(2);
+  if (context_.options.minority_reads != service || !asked.allows_minority) {
+    return asked;
+  }
+  const auto since = replicas_.leaderless().find(id);
+  const bool is_cut_off = since != replicas_.leaderless().end() && since->second != Instant() &&
+                          context_.now - since->second >= kElectionsTake + round_trip() * 8;
+  return is_cut_off ? state::ReadMode{state::Consistency::kEventual, {}} : asked;
+}
+
+bool Requests::serve_here(Forwarded& request) {
+  Group* const here = replicas_.find(request.group);
+  if (here == nullptr || !failure_.ok() || founding_.awaits_founders()) {
+    return false;
+  }
+  // A replica halts if it cannot apply a committed entry or a snapshot. Its state is then stale, so
+  // the request must go to the leader. If the group has had no leader for several election timeouts
+  // since the halt, the request fails at once.
+  if (here->state().is_halted()) {
+    const Status status = replicas_.check_not_halted(request.group);
+    if (!status.ok()) {
+      std::exchange(request.done, {})(status, {}, {request.group, {}, {}, context_.options.id});
+    }
+    return !status.ok();
+  }
+  if (request.kind == ForwardKind::kHomeRead || request.kind == ForwardKind::kChange) {
+    return here->leads() && here->cache_gate().serve_from_memory(request);
+  }
+  if (request.kind == ForwardKind::kCommand) {
+    if (!here->leads()) {
+      return false;
+    }
+    here->writes().add(command_of(request, context_.now), std::move(request.done),
+                       request.deadline);
+    return true;
+  }
+  // Only this node's own clients may fall back to stale reads while there is no leader.
+  if (request.kind == ForwardKind::kQuery && request.asked_by.none()) {
+    request.mode = mode_of(request.group, request.service, request.mode);
+  }
+  // A linearizable read on a follower would need a round trip to the leader anyway, so forward it.
+  const bool is_beat = request.kind == ForwardKind::kHeartbeat;
+  if ((is_beat || request.mode.consistency == state::Consistency::kLinearizable) &&
+      !here->leads()) {
+    return false;
+  }
+  if (request.mode.wants_notification && !request.asked_by.none()) {
+    notifications_.promise(request.group, request.asked_by);
+  }
+  WaitingRead read;
+  read.service = request.service;
+  read.body = std::move(request.body);
+  read.done = std::move(request.done);
+  read.deadline = request.deadline;
+  read.user = request.user;
+  read.asked_by = request.asked_by;
+  if (request.kind == ForwardKind::kFetch) {
+    read.keeper = request.asked_by.none() ? context_.options.id : request.asked_by;
+  }
+  if (is_beat) {
+    here->heartbeat(std::move(read));
+  } else {
+    here->query(std::move(read), request.mode);
+  }
+  return true;
+}
+
+bool Requests::outcome_open(GroupId id) {
+  Group* const here = replicas_.find(id);
+  return here != nullptr && here->writes().outcome_open();
+}
+
+void Requests::overtake(GroupId id) {
+  if (Group* const here = replicas_.find(id); here != nullptr) {
+    here->writes().proposals().overtake();
+  }
+}
+
+NodeId Requests::leader_of(GroupId id) {
+  const Group* const here = replicas_.find(id);
+  return here == nullptr ? NodeId() : here->raft().leader();
+}
+
+std::vector<NodeId> Requests::holders_of(GroupId id) {
+  // Collect the nodes that may have a replica, because any of them can name the leader. The local
+  // replica's list of voters may be empty or stale, so add the nodes from the cluster map. If
+  // neither source names a node and the cluster is already founded, fall back to all peers.
+  const Group* const here = replicas_.find(id);
+  std::vector<NodeId> holders;
+  if (here != nullptr) {
+    holders = here->raft().config().voters;
+  }
+  for (const NodeId node : routes_ ? routes_(id) : std::vector<NodeId>()) {
+    if (std::find(holders.begin(), holders.end(), node) == holders.end()) {
+      holders.push_back(node);
+    }
+  }
+  return holders.empty() && !founding_.is_pending() ? peers_.all() : holders;
+}
+
+// Chooses a node for a read that accepts stale data. Returns the nearest live peer that has a
+// replica of the group and less than half the leader's round trip time, or zero if there is none.
+// Assumes that holders_of() lists the leader first.
+NodeId Requests::nearer_holder_of(GroupId id) {
+  const std::vector<NodeId> holders =
+      round_trip() > Duration() ? holders_of(id) : std::vector<NodeId>();
+  NodeId nearest;
+  Duration limit = holders.empty() ? Duration() : peers_.distances().followed(holders.front()) / 2;
+  for (const NodeId holder : holders) {
+    if (holder != context_.options.id && peer_alive(holder) &&
+        peers_.distances().followed(holder) < limit) {
+      nearest = holder;
+      limit = peers_.distances().followed(holder);
+    }
+  }
+  return nearest;
+}
+
+bool Requests::peer_alive(NodeId peer) const { return peers_.is_alive(peer); }
+
+Duration Requests::round_trip() const { return peers_.distances().farthest(); }
+
+void Requests::call(NodeId target, std::string request, Duration timeout,
+                    UniqueFunction<void(const Status&, std::string_view)> done) {
+  calls_.call(target, request, timeout, std::move(done));
+  turns_.schedule();
+}
+
+void Requests::send_notification(NodeId peer, GroupId id) {
+  constexpr Duration kTimeout = Duration::seconds(1);
+  Forwarded notification;
+  notification.kind = ForwardKind::kNotification;
+  notification.group = id;
+  call(peer, encode_request(notification, kTimeout), kTimeout,
+       [](const Status&, std::string_view) {});
+}
+
+void Requests::on_link(NodeId peer, bool up) {
+  if (up) {
+    return calls_.on_link_up(peer);
+  }
+  calls_.on_link_down(peer);
+  notifications_.on_link_down();
+  turns_.schedule();
+}
+
+void Requests::ask(NodeId peer, std::string_view question, Duration timeout, Told done) {
+  call(peer, encode_question(question), timeout,
+       [done = std::move(done)](const Status& status, std::string_view bytes) mutable {
+         const Result<ForwardAnswer> answer =
+             status.ok() ? decode_answer(bytes) : Result<ForwardAnswer>(status);
+         done(answer.ok() ? answer->status : answer.status(), answer.ok() ? answer->answer : "");
+       });
+}
+
+void Requests::on_call(NodeId from, std::string_view bytes, rpc::Calls::Answer answer) {
+  if (const std::optional<std::string_view> question = decode_question(bytes)) {
+    const Status status =
+        answerer_ ? Status()
+                  : Status(Code::kUnavailable, "this node has no handler for the request");
+    const std::string told = answerer_ ? answerer_(*question) : "";
+    answer(encode_answer({status, {}, {}, told}));
+    return;
+  }
+  Result<Forwarded> decoded = decode_request(bytes, context_.clock.now());
+  if (!decoded.ok()) {
+    ++context_.counters.messages_bad;
+    answer(encode_answer({decoded.status(), {}, {}, {}}));
+    return;
+  }
+  if (decoded->kind == ForwardKind::kNotification) {
+    notifications_.on_notification(decoded->group);
+    turns_.schedule();
+    answer(encode_answer({}));
+    return;
+  }
+  peers_.note_partner(from);
+  Forwarded& request = *decoded;
+  request.asked_by = from;
+  // Either request.done or the kNotLeader response below uses `reply`, never both.
+  auto reply = std::make_shared<rpc::Calls::Answer>(std::move(answer));
+  const GroupId id = request.group;
+  request.done = [reply](const Status& status, std::string_view bytes_out,
+                         const state::Origin& origin) {
+    (*reply)(encode_answer({status, {}, origin, bytes_out}));
+  };
+  if (request.kind == ForwardKind::kCommand && pacer_.try_defer(request)) {
+    return;
+  }
+  // A forwarded request is never forwarded again. If this node cannot serve it, the response names
+  // the leader, and the sender retries there.
+  if (!serve_here(request)) {
+    const state::Origin origin{id, {}, {}, context_.options.id};
+    (*reply)(encode_answer({Status(Code::kNotLeader, "this node does not lead the group"),
+                            leader_of(id),
+                            origin,
+                            {}}));
+  }
+}
+
+}  // namespace quorate::node

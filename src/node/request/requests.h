@@ -1,0 +1,245 @@
+// SPDX-License-Identifier: Apache-2.0
+// Requests: routes each command or query to a replica that can serve it, on this node or another.
+// Requests first pass the Pacer, which throttles large ones.
+//
+//   a client of this node --\                  /--> this node can serve it: its Group
+//                            >---> Pacer -----+---> a command with kOwnSession: Repeater
+//   another node -----------/                  \--> any other request: Forwarder
+#pragma once
+
+#include <map>
+#include <memory>
+#include <set>
+#include <string>
+#include <string_view>
+#include <utility>
+#include <vector>
+
+#include "base/function.h"
+#include "base/ids.h"
+#include "node/replica/founding.h"
+#include "node/replica/turns.h"
+#include "node/request/forward.h"
+#include "node/request/pacer.h"
+#include "node/runtime/context.h"
+#include "node/serving/reads.h"
+#include "node/serving/response_windows.h"
+#include "node/serving/timeouts.h"
+#include "rpc/calls.h"
+
+namespace quorate::node {
+
+// Notifications: lets a node without a replica of a group learn that the group has applied an
+// entry, for example to wake a client that waits for a change.
+//
+// A query may ask for a notification (ReadMode::wants_notification). The node that serves it
+// records the sender, and sends one notification after the group's next entry. The sender then
+// notifies its listeners, as if a local replica had applied that entry.
+//
+//   sender                                          node with a replica
+//   expect(group)           ------- query ------->  promise(group, sender)
+//   on_notification(group)  <--- notification ----  on_applied(group)
+//
+// The serving node calls promise() before it runs the query, so that it cannot miss an entry
+// applied in between. Promises are kept only in memory, and a crash loses them. So when the
+// connection to a peer breaks, the querying node acts as if it had received a notification for
+// every group.
+class Notifications final : private state::AppliedListener {
+ public:
+  using Send = UniqueFunction<void(NodeId peer, GroupId group)>;
+
+  // This object registers with `listeners` and never unregisters, so `listeners` must not deliver
+  // events after this object is destroyed.
+  Notifications(Listeners& listeners, Send send) : listeners_(listeners), send_(std::move(send)) {}
+
+  void promise(GroupId group, NodeId peer) {
+    if (!std::exchange(is_listening_, true)) {
+      listeners_.add(*this);
+    }
+    promised_[group].insert(peer);
+  }
+
+  void expect(GroupId group) { expected_.insert(group); }
+  void on_notification(GroupId group) {
+    if (expected_.contains(group)) {
+      listeners_.note_applied(group);
+    }
+  }
+  void on_link_down() {
+    for (const GroupId group : expected_) {
+      listeners_.note_applied(group);
+    }
+  }
+
+ private:
+  void on_applied(GroupId group) override {
+    if (const auto due = promised_.extract(group); !due.empty()) {
+      for (const NodeId peer : due.mapped()) {
+        send_(peer, group);
+      }
+    }
+  }
+
+  Listeners& listeners_;
+  Send send_;
+  std::map<GroupId, std::set<NodeId>> promised_;
+  // The groups about whose next entry this node has asked a peer to notify it. A group is never
+  // removed, because several queries and notifications for it may be in flight.
+  std::set<GroupId> expected_;
+  bool is_listening_ = false;
+};
+
+class Group;
+class PeerOutboxes;
+class Peers;
+class Replicas;
+class Turns;
+
+class Requests final : private ForwardRoutes, private Pacer::Host {
+ public:
+  struct Parts {
+    Replicas& replicas;
+    Peers& peers;
+    Turns& turns;
+    const Founding& founding;
+    const Status& failure;  // the node's fatal disk error; no replica serves once it is set
+    // These two references are only passed on, to rpc::Calls and Notifications.
+    PeerOutboxes& outboxes;
+    Listeners& listeners;
+  };
+
+  Requests(const World& world, Context& context, const Parts& parts, uint64_t incarnation);
+
+  // ---- from the clients of this node; see state::Proposer -------------------------------------
+  void propose(const state::Command& command, state::Done&& done);
+  void query(const state::Query& query, state::Done done);
+  // Routes a request that is not written to the log, such as a query or a client's heartbeat.
+  // Unlike query(), this function does not throttle large requests.
+  void read(ForwardKind kind, const state::Query& query, state::Done done);
+  [[nodiscard]] state::LocalRead read_here(GroupId id, state::ServiceId service,
+                                           state::ReadMode mode);
+  static constexpr char kRightsUnconfirmed[] =
+      "this node cannot confirm that its list of users and tokens is current; try another node";
+  // With access control, a node that has not heard from the meta group for a while may have
+  // admitted clients whose rights were revoked. After `until`, it therefore refuses its clients'
+  // requests, except eventual reads of data that it had before. By default, it never refuses.
+  void serve_clients_until(Instant until) { serves_clients_until_ = until; }
+  [[nodiscard]] bool refuses_clients() const {
+    return serves_clients_until_ != Instant::never() &&
+           context_.clock.now() >= serves_clients_until_;
+  }
+  // Reports a request that has waited for the group and then failed. If that counts (timeouts.h),
+  // a RequestTimeout is recorded, possibly after a round trip to the leader.
+  void note_timeout(GroupId id, const TimedOutRequest& request);
+
+  // ---- from its groups --------------------------------------------------------------------------
+  // The term in which this node leads the group, or zero if it does not.
+  [[nodiscard]] Term term_led(GroupId id) const;
+  // Returns the state of the link on which responses to this peer are sent.
+  [[nodiscard]] rpc::Outbox::Progress link_to(NodeId peer) { return outbox_.progress(peer); }
+  [[nodiscard]] ResponseWindows& windows() { return windows_; }
+  // take_back() reroutes a command that this node accepted as the leader but could not commit: the
+  // command was never logged, or its log entry was overwritten. If `first` is true, the command
+  // goes to the head of the group's retry queue.
+  struct TakenBack {
+    Instant deadline;
+    bool first = false;
+  };
+  void take_back(GroupId id, const state::BatchCommand& command, state::Done done, TakenBack how);
+  // Forwards a read to the leader, because the local replica cannot get a read index, for example
+  // because it was removed.
+  void hand_on(GroupId id, WaitingRead waiting);
+  // A former leader holds back the group's queued commands until it knows whether its last
+  // proposals were committed. It then calls this function to resume forwarding them.
+  void outcome_known(GroupId id) { forwarder_.go_on(id); }
+
+  // ---- questions about a node -------------------------------------------------------------------
+  // Sends a request that is addressed to a peer node, not to a Raft group. The peer passes the
+  // bytes to the handler from set_answerer(). `done` is called once and asynchronously, with
+  // kUnavailable if the peer has no handler.
+  using Told = UniqueFunction<void(const Status&, std::string_view answer)>;
+  void ask(NodeId peer, std::string_view question, Duration timeout, Told done);
+  void set_answerer(UniqueFunction<std::string(std::string_view question)> answerer) {
+    answerer_ = std::move(answerer);
+  }
+
+  // ---- for the node -----------------------------------------------------------------------------
+  // Sets the callback that looks up, in the cluster map, which nodes have a replica of a group.
+  void set_routes(UniqueFunction<std::vector<NodeId>(GroupId)> routes) {
+    routes_ = std::move(routes);
+  }
+  [[nodiscard]] rpc::Calls& calls() { return calls_; }
+  void on_link(NodeId peer, bool up);
+  void leader_changed() {
+    forwarder_.leader_changed();
+    repeater_.leader_changed();
+  }
+  void tick() {
+    forwarder_.tick(context_.now);
+    repeater_.tick(context_.now);
+  }
+  // Fails the requests that wait for a leader.
+  void refuse_waiting(const Status& status) {
+    forwarder_.refuse_all(status);
+    repeater_.refuse_waiting(status);
+  }
+  // True if no request is waiting, so that tick() has nothing to do.
+  [[nodiscard]] bool is_idle() const { return forwarder_.parked() == 0 && repeater_.is_idle(); }
+
+ private:
+  // The implementation of ForwardRoutes.
+  [[nodiscard]] bool serve_here(Forwarded& request) override;
+  [[nodiscard]] bool outcome_open(GroupId id) override;
+  void overtake(GroupId id) override;
+  [[nodiscard]] NodeId leader_of(GroupId id) override;
+  [[nodiscard]] bool peer_alive(NodeId peer) const override;
+  [[nodiscard]] Duration round_trip() const override;
+  [[nodiscard]] std::vector<NodeId> holders_of(GroupId id) override;
+  [[nodiscard]] NodeId nearer_holder_of(GroupId id) override;
+  void call(NodeId target, std::string request, Duration timeout, Told done) override;
+  [[nodiscard]] Instant now() const override { return context_.clock.now(); }
+
+  // The implementation of Pacer::Host.
+  [[nodiscard]] bool leads(GroupId id) const override;
+  [[nodiscard]] state::LocalRead peek(GroupId id, state::ServiceId service,
+                                      bool must_rest) override;
+  void pass(std::unique_ptr<Forwarded> request) override;
+
+  // Returns the local replica if it can propose the command now, or null if the command must be
+  // forwarded.
+  [[nodiscard]] Group* taker_of(const state::Command& command) const;
+  void on_call(NodeId from, std::string_view bytes, rpc::Calls::Answer answer);
+  void forward(std::unique_ptr<Forwarded> command);
+  // True if refuses_clients() applies to a read, because the group may have newer data than this
+  // node had when it last heard of the users' rights.
+  [[nodiscard]] bool refuses_read(GroupId id, state::ReadMode mode) const;
+  [[nodiscard]] Status check_attempt(const Forwarded& request) const override;
+  void recheck_on_completion(const state::Query& query, state::Done& done) const;
+  void refuse_client(GroupId id, state::Done& done) const;
+  void watch_for_timeout(Forwarded& command);
+  void send_notification(NodeId peer, GroupId id);
+  // Returns the consistency for a local read: normally `asked`, but eventual if the group has had
+  // no leader for a while and Options::minority_reads allows stale reads.
+  [[nodiscard]] state::ReadMode mode_of(GroupId id, state::ServiceId service,
+                                        state::ReadMode asked) const;
+
+  Context& context_;
+  const state::Registry& registry_;
+  Replicas& replicas_;
+  Peers& peers_;
+  Turns& turns_;
+  const Status& failure_;
+  const Founding& founding_;
+  rpc::Outbox& outbox_;
+  ResponseWindows windows_{ResponseWindows::kNodeBytes};
+  rpc::Calls calls_;
+  Forwarder forwarder_;
+  Repeater repeater_;
+  Pacer pacer_;
+  Notifications notifications_;
+  Instant serves_clients_until_ = Instant::never();
+  UniqueFunction<std::vector<NodeId>(GroupId)> routes_;
+  UniqueFunction<std::string(std::string_view)> answerer_;
+};
+
+}  // namespace quorate::node

@@ -1,0 +1,184 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "node/runtime/cluster_clock.h"
+
+#include <gtest/gtest.h>
+
+#include <algorithm>
+#include <initializer_list>
+#include <string>
+
+#include "node/storage/group_state.h"
+
+namespace quorate::node {
+namespace {
+
+constexpr Duration kHour = Duration::seconds(3'600);
+constexpr Stamp kTruth = Stamp::from_millis(1'790'000'000'000);
+
+// A machine whose wall clock is off by `off`. Each machine's monotonic clock has its own origin.
+class SkewedMachine final : public env::Clock {
+ public:
+  explicit SkewedMachine(Duration off)
+      : off_(off), boot_(Instant::from_nanos(++boots * 77'000'000'001)) {}
+  [[nodiscard]] Instant now() const override { return boot_ + passed; }
+  [[nodiscard]] Stamp wall() const override { return kTruth + passed + off_; }
+
+  static inline Duration passed;
+
+ private:
+  static inline int64_t boots = 0;
+  const Duration off_;
+  const Instant boot_;
+};
+
+struct Member {
+  explicit Member(Duration off) : machine(off), clock(machine) {}
+
+  void hear(NodeId from, const Member& peer) {
+    std::string reading;
+    peer.clock.write_reading(reading);
+    clock.on_reading(from, reading, machine.now());
+  }
+  // Returns the error of the time that this member stamps on entries.
+  [[nodiscard]] Duration wrong() const { return clock.wall() - (kTruth + SkewedMachine::passed); }
+
+  SkewedMachine machine;
+  ClusterClock clock;
+};
+
+bool about(Duration is, Duration wanted) {
+  return is - wanted < Duration::millis(1) && wanted - is < Duration::millis(1);
+}
+
+TEST(cluster_clock, who_starts_takes_over_the_time_of_a_node_that_has_one) {
+  for (const Duration off : {kHour, Duration() - kHour * 24, Duration()}) {
+    Member leader{Duration()};
+    leader.clock.establish();
+    Member late{off};
+    EXPECT_TRUE(about(late.wrong(), off));
+    late.hear(NodeId(1), leader);
+    EXPECT_TRUE(about(late.wrong(), Duration()));
+    late.clock.establish();
+    EXPECT_TRUE(about(late.wrong(), Duration()));
+  }
+}
+
+TEST(cluster_clock, where_nobody_has_kept_the_time_one_wrong_clock_is_outvoted) {
+  for (const Duration off : {kHour, Duration() - kHour}) {
+    Member wrong{off};
+    Member second{Duration::millis(20)};
+    Member third{Duration()};
+    wrong.hear(NodeId(2), second);
+    wrong.hear(NodeId(3), third);
+    wrong.clock.establish();
+    EXPECT_LE(wrong.wrong(), Duration::millis(21));
+    EXPECT_GE(wrong.wrong(), Duration::millis(-1));
+  }
+}
+
+TEST(cluster_clock, nodes_on_their_way_to_the_median_wait_for_one_that_has_begun_late) {
+  for (const Duration off : {kHour, Duration() - kHour}) {
+    Member early{off};
+    Member late{off};
+    early.clock.establish();
+    late.clock.establish();
+    early.clock.go_on(*early.clock.kept() - off + off / 3'600);
+    late.clock.go_on(*late.clock.kept() - off);
+    for (int beat = 0; beat < 200; ++beat) {
+      SkewedMachine::passed = SkewedMachine::passed + Duration::millis(100);
+      early.hear(NodeId(2), late);
+      late.hear(NodeId(1), early);
+    }
+    const Duration apart = early.wrong() - late.wrong();
+    EXPECT_LT(std::max(apart, Duration() - apart), Duration::millis(60));
+    EXPECT_GT(std::max(late.wrong(), Duration() - late.wrong()), Duration::seconds(2));
+  }
+}
+
+TEST(cluster_clock, a_time_that_others_rely_on_never_leaps) {
+  Member leader{Duration()};
+  leader.clock.establish();
+  Member other{kHour};
+  other.clock.establish();
+  leader.hear(NodeId(2), other);
+  EXPECT_TRUE(about(leader.wrong(), Duration()));
+  other.hear(NodeId(1), leader);
+  EXPECT_TRUE(about(other.wrong(), kHour));
+  // With two clocks, the earlier one wins. The other node slews toward it by 1 s every 8 s.
+  for (int second = 0; second < 80; ++second) {
+    SkewedMachine::passed = SkewedMachine::passed + Duration::seconds(1);
+    (void)leader.clock.wall();
+    (void)other.clock.wall();
+  }
+  EXPECT_TRUE(about(leader.wrong(), Duration()));
+  EXPECT_TRUE(about(other.wrong(), kHour - Duration::seconds(10)));
+}
+
+TEST(cluster_clock, follows_its_own_machine_while_the_clocks_agree) {
+  Member one{Duration::millis(90)};
+  Member two{Duration()};
+  Member three{Duration()};
+  one.hear(NodeId(2), two);
+  one.hear(NodeId(3), three);
+  one.clock.establish();
+  EXPECT_TRUE(about(one.wrong(), Duration::millis(90)));
+}
+
+// The readings arrive late, as if this process had been suspended meanwhile.
+TEST(cluster_clock, a_reading_that_comes_late_makes_no_clock_late) {
+  Member leader{Duration()};
+  leader.clock.establish();
+  Member one{Duration()};
+  std::string late;
+  leader.clock.write_reading(late);
+  SkewedMachine::passed = SkewedMachine::passed + Duration::seconds(2);
+  one.clock.on_reading(NodeId(1), late, one.machine.now());
+  one.hear(NodeId(1), leader);
+  EXPECT_TRUE(about(one.wrong(), Duration()));
+  one.clock.establish();
+  leader.clock.write_reading(late = "");
+  SkewedMachine::passed = SkewedMachine::passed + Duration::seconds(2);
+  one.clock.on_reading(NodeId(1), late, one.machine.now());
+  one.clock.on_reading(NodeId(2), late, one.machine.now());
+  one.clock.on_reading(NodeId(2), late, one.machine.now());
+  SkewedMachine::passed = SkewedMachine::passed + Duration::millis(50);
+  EXPECT_GE(one.wrong(), Duration::millis(-10));
+}
+
+TEST(cluster_clock, ignores_a_peer_that_says_nothing_of_its_clock) {
+  Member one{kHour};
+  for (const std::string& bytes : {std::string(), std::string(7, 'x'), std::string(16, '\0')}) {
+    one.clock.on_reading(NodeId(2), bytes, one.machine.now());
+  }
+  one.clock.establish();
+  EXPECT_TRUE(about(one.wrong(), kHour));
+}
+
+TEST(group_time, goes_on_from_the_newest_stamp_until_the_clock_has_caught_up) {
+  const Instant begin = Instant::from_nanos(5'000'000'000);
+  GroupTime time;
+  time.learn(kTruth + kHour, begin);
+  EXPECT_EQ(time.at(kTruth, begin), kTruth + kHour);
+  const auto after = [&](Duration passed) {
+    return time.at(kTruth + passed, begin + passed) - kTruth;
+  };
+  EXPECT_EQ(after(Duration::seconds(80)), kHour + Duration::seconds(70));
+  EXPECT_EQ(after(kHour * 8), kHour * 8);
+  EXPECT_EQ(after(kHour * 9), kHour * 9);
+}
+
+// The leader sees each of its own entries again a little after it stamped it.
+TEST(group_time, loses_nothing_by_what_it_has_stamped_itself) {
+  Instant now = Instant::from_nanos(5'000'000'000);
+  GroupTime time;
+  time.learn(kTruth + kHour, now);
+  for (int i = 0; i < 8'000; ++i) {
+    const Stamp stamp = time.at(kTruth, now);
+    now = now + Duration::millis(1);
+    time.learn(stamp, now);
+  }
+  EXPECT_EQ(time.at(kTruth, now), kTruth + kHour + Duration::seconds(7));
+}
+
+}  // namespace
+}  // namespace quorate::node

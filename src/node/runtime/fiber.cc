@@ -1,0 +1,145 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "node/runtime/fiber.h"
+
+#include <cxxabi.h>
+#include <sys/mman.h>
+
+#include <boost/context/detail/fcontext.hpp>
+#include <cstring>
+
+#include "base/assert.h"
+
+#ifndef __has_feature
+#define __has_feature(feature) 0
+#endif
+#if defined(__SANITIZE_ADDRESS__) || __has_feature(address_sanitizer)
+#define QUORATE_FOLLOWS_STACKS
+#include <sanitizer/asan_interface.h>
+#elif defined(__SANITIZE_THREAD__)
+#include <sanitizer/tsan_interface.h>
+#endif
+
+namespace quorate::node {
+namespace {
+
+// This file uses Boost's low-level fcontext functions instead of boost::context::fiber. The
+// sanitizers must be told about each stack switch, and that class tells them only with its ucontext
+// backend, which costs a system call per switch.
+namespace fcontext = boost::context::detail;
+
+// The size of the inaccessible region below the stack. It is large enough that no stack frame jumps
+// over it, and a multiple of every usual page size.
+constexpr size_t kGuardBytes = 64 * 1024;
+constexpr size_t kIdleFibersMax = 4;
+
+// The exceptions that a thread is handling, as the Itanium C++ ABI defines them (section 2.2.2).
+// Fibers share a thread, so this state is swapped when they switch.
+struct Exceptions {
+  void* caught = nullptr;
+  unsigned int uncaught = 0;
+};
+
+Exceptions exchange_exceptions(const Exceptions& next) {
+  Exceptions before;
+  void* const of_thread = abi::__cxa_get_globals();
+  std::memcpy(&before, of_thread, sizeof(before));
+  std::memcpy(of_thread, &next, sizeof(next));
+  return before;
+}
+
+}  // namespace
+
+std::unique_ptr<Fiber> Fiber::make() {
+  void* const memory = mmap(nullptr, kGuardBytes + kStackBytes, PROT_READ | PROT_WRITE,
+                            MAP_PRIVATE | MAP_ANONYMOUS | MAP_STACK, -1, 0);
+  if (memory == MAP_FAILED) {
+    return nullptr;
+  }
+  std::unique_ptr<Fiber> fiber(new Fiber(static_cast<char*>(memory)));
+  return mprotect(memory, kGuardBytes, PROT_NONE) == 0 ? std::move(fiber) : nullptr;
+}
+
+Fiber::Fiber(char* memory) : memory_(memory) {
+  const auto enter = [](fcontext::transfer_t from) {
+    static_cast<Fiber*>(from.data)->serve(from.fctx);
+  };
+  own_.context = fcontext::make_fcontext(memory + kGuardBytes + kStackBytes, kStackBytes, enter);
+  own_.bottom = memory + kGuardBytes;
+  own_.bytes = kStackBytes;
+#ifdef __SANITIZE_THREAD__
+  own_.thread = __tsan_create_fiber(0);
+#endif
+}
+
+Fiber::~Fiber() {
+  ASSERT(job_ == nullptr, "a fiber must not be destroyed while its job is paused");
+#ifdef QUORATE_FOLLOWS_STACKS
+  __asan_unpoison_memory_region(own_.bottom, own_.bytes);
+#elif defined(__SANITIZE_THREAD__)
+  __tsan_destroy_fiber(own_.thread);
+#endif
+  munmap(memory_, kGuardBytes + kStackBytes);
+}
+
+bool Fiber::start(Job& job) {
+  ASSERT(job_ == nullptr);
+  job_ = &job;
+  return resume();
+}
+
+bool Fiber::resume() {
+  switch_to(own_, caller_);
+  return job_ == nullptr;
+}
+
+// The job may pause inside a catch block while the loop and other jobs throw their own exceptions.
+// So the thread's exception state is saved and restored around the switch.
+void Fiber::pause() {
+  const Exceptions own = exchange_exceptions({});
+  switch_to(caller_, own_);
+  exchange_exceptions(own);
+}
+
+void Fiber::serve(void* caller) noexcept {
+  caller_.context = caller;
+#ifdef QUORATE_FOLLOWS_STACKS
+  __sanitizer_finish_switch_fiber(nullptr, &caller_.bottom, &caller_.bytes);
+#endif
+  // Never returns: the fiber is reused for the next job.
+  while (true) {
+    job_->run();
+    job_ = nullptr;
+    switch_to(caller_, own_);
+  }
+}
+
+void Fiber::switch_to(Side& target, [[maybe_unused]] Side& source) {
+#ifdef QUORATE_FOLLOWS_STACKS
+  void* frames = nullptr;
+  __sanitizer_start_switch_fiber(&frames, target.bottom, target.bytes);
+#elif defined(__SANITIZE_THREAD__)
+  source.thread = __tsan_get_current_fiber();
+  __tsan_switch_to_fiber(target.thread, 0);
+#endif
+  target.context = fcontext::jump_fcontext(target.context, this).fctx;
+#ifdef QUORATE_FOLLOWS_STACKS
+  __sanitizer_finish_switch_fiber(frames, &target.bottom, &target.bytes);
+#endif
+}
+
+std::unique_ptr<Fiber> Fibers::acquire() {
+  if (idle_.empty()) {
+    return Fiber::make();
+  }
+  std::unique_ptr<Fiber> fiber = std::move(idle_.back());
+  idle_.pop_back();
+  return fiber;
+}
+
+void Fibers::give_back(std::unique_ptr<Fiber> fiber) {
+  if (idle_.size() < kIdleFibersMax) {
+    idle_.push_back(std::move(fiber));
+  }
+}
+
+}  // namespace quorate::node

@@ -1,0 +1,224 @@
+// SPDX-License-Identifier: Apache-2.0
+// Peers: the other nodes, and what this node learns from their heartbeats: which peers are alive,
+// their round-trip times, and which release they run.
+//
+// In a large cluster most nodes never talk to each other. So only "partners" get a heartbeat in
+// every interval: nodes that share a group with this node or have recently sent it a request. All
+// others get one per second. Each heartbeat announces when the next one is due.
+#pragma once
+
+#include <algorithm>
+#include <map>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "base/ids.h"
+#include "base/limits.h"
+#include "env/net.h"
+#include "node/runtime/context.h"
+#include "raft/message.h"
+#include "raft/node.h"
+#include "raft/types.h"
+#include "rpc/frame.h"
+#include "rpc/heartbeat.h"
+
+namespace quorate::node {
+
+// PeerOutboxes: the two send queues from this node to each peer.
+//
+// Heartbeats and their responses must arrive in time, or leaders are deposed. Behind megabytes of
+// entries on a slow network they would be late. So short messages use the express queue when the
+// backlog is large. Entries and snapshots always use the ordered queue.
+
+class PeerOutboxes {
+ public:
+  PeerOutboxes(env::Net& net, Counters& counters)
+      : net_(net), counters_(counters), ordered_(net), express_(net, rpc::Outbox::Order::kFirst) {}
+
+  [[nodiscard]] rpc::Outbox& ordered() { return ordered_; }
+  // Returns the outbox for a short message whose order does not matter. If much data is queued for
+  // the peer, that is the express outbox, which overtakes this data.
+  [[nodiscard]] rpc::Outbox& fastest_to(NodeId peer) {
+    return net_.queued_bytes(peer) > limits::kFrameBytesTarget ? express_ : ordered_;
+  }
+
+  // The send() functions only queue a Raft message. flush() sends all queued messages for one peer
+  // together.
+  void send(GroupId group, const raft::Message& message) {
+    ++counters_.messages_sent;
+    const bool carries = message.as<raft::Append>() != nullptr ||
+                         message.as<raft::Snapshot>() != nullptr ||
+                         message.as<raft::RepairAnswer>() != nullptr;
+    rpc::Outbox& outbox = carries ? ordered_ : fastest_to(message.to);
+    outbox.add(message.to, group, rpc::ItemKind::kRaft,
+               [&message](std::string& out) { raft::encode(message, out); });
+  }
+  void send(GroupId group, const raft::SingleAppend& append, const raft::Receivers& followers) {
+    raft::ShortMessage head;
+    raft::encode_head(append, head);
+    for (const NodeId follower : followers) {
+      ++counters_.messages_sent;
+      ordered_.add(follower, group, rpc::ItemKind::kRaft, head.view(), append.payload.view());
+    }
+  }
+  void send(GroupId group, const raft::Acknowledgement& answer, NodeId leader) {
+    ++counters_.messages_sent;
+    raft::ShortMessage bytes;
+    raft::encode(answer, bytes);
+    fastest_to(leader).add(leader, group, rpc::ItemKind::kRaft, bytes.view(), {});
+  }
+  void flush() {
+    express_.flush();
+    ordered_.flush();
+  }
+
+  [[nodiscard]] bool empty() const { return ordered_.empty() && express_.empty(); }
+
+ private:
+  env::Net& net_;
+  Counters& counters_;
+  rpc::Outbox ordered_;
+  rpc::Outbox express_;
+};
+
+// A node reports these facts about itself in each heartbeat.
+struct NodeReport {
+  struct Memory {
+    uint64_t short_services = 0;  // one bit for each service that lacks the memory to grow
+    bool has_reserve = true;      // see Proposer::has_memory_reserve()
+  };
+  // Says whether the log timestamps of this node's replicas are far ahead of the cluster's clock.
+  enum class Timestamps : uint8_t {
+    kCurrent = 0,
+    kAhead = 1,    // happens if all machines reboot with their clocks set back; see GroupTime
+    kUnknown = 2,  // the node has just started
+  };
+
+  Duration flush_time;     // the median duration of recent WAL flushes; zero if unknown
+  bool is_behind = false;  // a replica is still replaying its log, or is halted
+  bool is_short_of_disk = false;
+  // The bytes per second that each group may log while this node's snapshots cannot keep up
+  // (SnapshotBacklog). Zero if there is no limit.
+  uint64_t write_rate_max = 0;
+  Memory memory = {};
+  Timestamps timestamps = Timestamps::kCurrent;
+  uint64_t live_peers = 0;  // how many other nodes this node hears from; zero if unknown
+
+  [[nodiscard]] bool reaches_fewer_than(const NodeReport& other) const {
+    return live_peers != 0 && live_peers < other.live_peers;
+  }
+  // True if this node can take a leadership from `leader` without handing it straight back. The
+  // limit on the disk is stricter than the one at which a node gives its leaderships away.
+  [[nodiscard]] bool can_succeed(const NodeReport& leader) const {
+    return !is_behind && !is_slower_than(leader, 2) && !reaches_fewer_than(leader);
+  }
+  // True if this node's disk delays writes noticeably, and the other's is `factor` times faster.
+  [[nodiscard]] bool is_slower_than(const NodeReport& other, int64_t factor) const {
+    constexpr Duration kNoticeable = Duration::millis(10);
+    return other.flush_time > Duration() &&
+           flush_time >= std::max(other.flush_time, kNoticeable) * factor;
+  }
+};
+
+class Peers {
+ public:
+  // With at most this many peers, all of them get a heartbeat in every interval.
+  static constexpr size_t kFew = 8;
+
+  // `level` is the newest data format that this release supports (state/machine.h).
+  Peers(Context& context, PeerOutboxes& outboxes, uint64_t incarnation, uint8_t level)
+      : context_(context),
+        outboxes_(outboxes),
+        level_(level),
+        liveness_(context.options.raft.election_timeout_max, incarnation, level) {}
+
+  // These return false if nothing has changed. A removed peer is remembered, and is told of its
+  // removal if it connects again.
+  [[nodiscard]] bool add(NodeId peer);
+  [[nodiscard]] bool remove(NodeId peer);
+  void set_link(NodeId peer, bool up);
+  // Called when another node reports that this node was removed from the cluster.
+  void on_removed() { is_removed_ = true; }
+
+  // ---- heartbeats -------------------------------------------------------------------------------
+  // Sends the node-level heartbeats that are due. During cluster bootstrap (`has_lived` is false),
+  // every peer gets a heartbeat in each interval, because the initial nodes wait for each other.
+  // Each heartbeat carries `stage`, this node's bootstrap progress (Founding::stage()).
+  void send_heartbeats(std::string_view stage, bool has_lived);
+  // Returns the status that this node will send in its next heartbeats, for the caller to update.
+  [[nodiscard]] NodeReport& own_report() { return own_report_; }
+  // Sends one heartbeat through the ordered outbox, so that it arrives before the messages that are
+  // queued after it.
+  void greet(NodeId peer, bool has_lived) { add_heartbeat(outboxes_.ordered(), peer, has_lived); }
+  // Handles a peer's heartbeat. Returns true if the peer was considered dead until now, or has
+  // restarted.
+  [[nodiscard]] bool on_heartbeat(NodeId from, std::string_view bytes, bool has_lived);
+  // Handles a peer's timing message (rpc::Distances). Returns true if timing_of() may have changed.
+  [[nodiscard]] bool on_timing(NodeId from, std::string_view bytes);
+  // Returns the peers that have become silent since the last call.
+  [[nodiscard]] std::vector<NodeId> take_lost() { return liveness_.take_lost(context_.now); }
+
+  // ---- partners ---------------------------------------------------------------------------------
+  // In a large cluster, only the peers that this node works with ("partners") get frequent
+  // heartbeats. Returns true, about once a second, if that set must be recomputed. The caller must
+  // then call note_partners() for each group.
+  [[nodiscard]] bool take_partner_search();
+  void search_partners_soon() { search_at_ = Instant(); }
+  void note_partners(const raft::Config& members, NodeId leader, bool leads);
+  void note_partner(NodeId peer);
+
+  // ---- views ------------------------------------------------------------------------------------
+  [[nodiscard]] const std::vector<NodeId>& all() const { return peers_; }
+  [[nodiscard]] bool contains(NodeId peer) const { return has(peers_, peer); }
+  // The network reports only changes of a link, so a link counts as down until it first comes up.
+  [[nodiscard]] bool is_linked(NodeId peer) const { return has(linked_, peer); }
+  [[nodiscard]] bool is_alive(NodeId node) const {
+    return node == context_.options.id || liveness_.alive(node, context_.clock.now());
+  }
+  // True if this node was removed from the cluster.
+  [[nodiscard]] bool is_removed() const { return is_removed_; }
+  [[nodiscard]] const rpc::Distances& distances() const { return distances_; }
+  // Returns the status from a node's last heartbeat, however old that heartbeat is.
+  [[nodiscard]] NodeReport report_of(NodeId node) const;
+  // Returns the limit on a group's write rate in bytes per second: the lowest that any of its live
+  // voters has reported. Zero means no limit.
+  [[nodiscard]] uint64_t write_rate_max(const raft::Config& members) const {
+    return is_any_rate_limited_ ? lowest_write_rate(members) : 0;
+  }
+  [[nodiscard]] bool has_live_peer_with(NodeReport::Timestamps timestamps) const;
+  // Returns the newest data format (format level) that a node supports, according to its last
+  // heartbeat, or 0 if no heartbeat has arrived.
+  [[nodiscard]] uint8_t level_of(NodeId node) const {
+    return node == context_.options.id ? level_ : liveness_.level_of(node);
+  }
+  [[nodiscard]] raft::Timing timing_of(const raft::Config& members, bool leads) const;
+
+ private:
+  [[nodiscard]] static bool has(const std::vector<NodeId>& nodes, NodeId node) {
+    return std::find(nodes.begin(), nodes.end(), node) != nodes.end();
+  }
+  [[nodiscard]] uint64_t lowest_write_rate(const raft::Config& members) const;
+  [[nodiscard]] bool is_partner(NodeId peer, bool has_lived) const;
+  void add_heartbeat(rpc::Outbox& outbox, NodeId peer, bool has_lived);
+  void on_report(NodeId from, std::string_view heartbeat);
+
+  Context& context_;
+  PeerOutboxes& outboxes_;
+  const uint8_t level_;
+  std::vector<NodeId> peers_;
+  std::vector<NodeId> linked_;
+  std::vector<NodeId> former_;  // the peers that were removed from the cluster
+  bool is_removed_ = false;
+  rpc::Liveness liveness_;
+  rpc::Distances distances_;
+  NodeReport own_report_ = {.flush_time = {}, .timestamps = NodeReport::Timestamps::kUnknown};
+  std::map<NodeId, NodeReport> reports_;
+  // True if any node reported a write rate limit at the time of the last send_heartbeats().
+  bool is_any_rate_limited_ = false;
+  std::map<NodeId, Instant> partners_;  // peers that get frequent heartbeats, and until when
+  Instant greet_all_at_;  // when all peers next get a heartbeat, including those not in partners_
+  Instant search_at_;
+};
+
+}  // namespace quorate::node

@@ -1,0 +1,99 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "node/runtime/ticks.h"
+
+#include <algorithm>
+
+namespace quorate::node {
+
+void Ticks::activate(Ticked& group) {
+  if (group.gets_ticks()) {
+    active_[group.place_].next = Instant();
+    return;
+  }
+  group.place_ = static_cast<uint32_t>(active_.size());
+  active_.push_back({&group, Instant()});
+  // On an idle node, the timer does not fire until the next node-level heartbeat. This group needs
+  // a tick sooner, so restart the timer.
+  if (timer_ != env::TimerId::kNone && tick_at_ > context_.now + context_.options.tick) {
+    context_.timer.cancel(timer_);
+    ticked_at_ = context_.now;
+    arm(false);
+  }
+}
+
+void Ticks::deactivate(Ticked& group) {
+  if (!group.gets_ticks()) {
+    return;
+  }
+  active_[group.place_] = active_.back();
+  active_[group.place_].group->place_ = group.place_;
+  active_.pop_back();
+  group.place_ = Ticked::kNoPlace;
+}
+
+void Ticks::await(Ticked& group) {
+  if (!group.dirty && group.gets_ticks()) {
+    active_[group.place_].next = group.next_tick(context_.now);
+  }
+}
+
+void Ticks::arm(bool is_idle) {
+  tick_at_ = context_.clock.now() + context_.options.tick;
+  if (active_.empty() && is_idle) {
+    tick_at_ = std::max(tick_at_, beat_at_);
+    // begin() treats a long gap since ticked_at_ as a stall of the process. This long sleep is
+    // intended, so move ticked_at_ forward to one tick interval before the wake-up.
+    ticked_at_ = tick_at_ - context_.options.tick;
+  }
+  timer_ = context_.timer.start(tick_at_, [this] {
+    timer_ = env::TimerId::kNone;
+    fired_();
+  });
+}
+
+// After a stall of this process, the messages of leaders and followers are still in the socket
+// buffers. Checking timeouts first would depose healthy leaders, in thousands of groups at once. So
+// one tick is skipped, to read the input first. The tick after a skipped one always runs, so that a
+// node that stalls constantly still gets ticks.
+bool Ticks::begin() {
+  stall_seen_ = context_.now - ticked_at_ > kStall && !stall_seen_;
+  ticked_at_ = context_.now;
+  context_.counters.stalls += stall_seen_ ? 1 : 0;
+  return !stall_seen_;
+}
+
+void Ticks::tick_groups() {
+  for (size_t i = 0; i < active_.size();) {
+    if (active_[i].next > context_.now) {
+      ++i;
+      continue;
+    }
+    Ticked& group = *active_[i].group;
+    // A dirty group has pending work, so tick it after that work. If the work sends log entries to
+    // the followers, the tick may no longer need to send a heartbeat or the commit index.
+    if (group.dirty) {
+      group.tick_due = true;
+      ++i;
+      continue;
+    }
+    group.tick(context_.now);
+    if (!group.dirty && !group.wants_ticks()) {
+      deactivate(group);  // moves the last group to index i
+      continue;
+    }
+    if (!group.dirty) {
+      active_[i].next = group.next_tick(context_.now);
+    }
+    ++i;
+  }
+}
+
+bool Ticks::take_beat() {
+  if (context_.now < beat_at_) {
+    return false;
+  }
+  beat_at_ = context_.now + context_.options.raft.heartbeat_interval;
+  return true;
+}
+
+}  // namespace quorate::node

@@ -1,0 +1,84 @@
+// SPDX-License-Identifier: Apache-2.0
+// Ticks: the one timer of a node, and the list of groups that need it.
+//
+// A group is "quiet" if it is idle and sends no heartbeats. Quiet groups are not in the list, so
+// thousands of them cost nothing. Every other group says when it needs its next tick. If all groups
+// are quiet, the timer fires only for the heartbeats between nodes (the "beat").
+#pragma once
+
+#include <cstdint>
+#include <utility>
+#include <vector>
+
+#include "base/function.h"
+#include "base/time.h"
+#include "node/runtime/context.h"
+
+namespace quorate::node {
+
+// The interface that a group implements to receive timer ticks.
+class Ticked {
+ public:
+  virtual ~Ticked() = default;
+  virtual void tick(Instant now) = 0;
+  [[nodiscard]] virtual bool wants_ticks() const = 0;
+  // Returns when tick() must be called next, assuming that the group gets no input until then.
+  [[nodiscard]] virtual Instant next_tick(Instant now) const = 0;
+
+  [[nodiscard]] bool gets_ticks() const { return place_ != kNoPlace; }
+
+  bool dirty = false;     // set by Turns while the group is scheduled for work()
+  bool tick_due = false;  // a tick was postponed; Turns delivers it after work()
+
+ private:
+  friend class Ticks;
+  static constexpr uint32_t kNoPlace = UINT32_MAX;
+  uint32_t place_ = kNoPlace;  // its index in Ticks::active_
+};
+
+class Ticks {
+ public:
+  // A tick that comes this late shows that the process was suspended or starved.
+  static constexpr Duration kStall = Duration::millis(50);
+
+  // `fired` is called when the timer expires. It must call arm() before it returns.
+  Ticks(Context& context, UniqueFunction<void()> fired)
+      : context_(context), fired_(std::move(fired)) {}
+  ~Ticks() { context_.timer.cancel(timer_); }
+  Ticks(const Ticks&) = delete;
+  Ticks& operator=(const Ticks&) = delete;
+
+  // Makes the group receive the next tick, and further ticks while its wants_ticks() is true.
+  void activate(Ticked& group);
+  void deactivate(Ticked& group);
+  // Schedules the group's next tick. Call it when the group has finished its pending work.
+  void await(Ticked& group);
+
+  // Sets the timer for the next tick. `is_idle` says that the node has no periodic work of its own.
+  // If the node is idle and no group needs ticks, the timer waits for the next heartbeat between
+  // nodes.
+  void arm(bool is_idle);
+  // Begins a tick. Returns false if the tick must be skipped because the process has stalled:
+  // heartbeats may be waiting unread, so timeouts could fire falsely.
+  [[nodiscard]] bool begin();
+  void tick_groups();
+  // Returns true once per heartbeat interval, when the heartbeats between nodes are due.
+  [[nodiscard]] bool take_beat();
+
+ private:
+  struct Active {
+    Ticked* group;
+    Instant next;  // no tick is needed before this time
+  };
+
+  Context& context_;
+  UniqueFunction<void()> fired_;
+  std::vector<Active> active_;
+  Instant beat_at_;
+  Instant ticked_at_;
+  Instant tick_at_;          // when the next tick is due
+  bool stall_seen_ = false;  // the last tick saw a stall and was skipped
+  env::TimerId timer_ = env::TimerId::kNone;
+};
+
+}  // namespace quorate::node

@@ -1,0 +1,81 @@
+// SPDX-License-Identifier: Apache-2.0
+// CacheGate: the interface between a group and the cache protocol (docs/internals/cache.md). Other
+// nodes may cache a group's values under a lease. The gate holds a write back on the leader until
+// no node can still serve the old value from its cache. Only then is the log entry proposed.
+// node_cache.cc implements it.
+//
+//   may_pass(), until it is true  ->  the entry is proposed  ->  passed()  ->  on_applied()
+#pragma once
+
+#include <cstdint>
+#include <string>
+#include <string_view>
+
+#include "base/ids.h"
+#include "base/status.h"
+#include "base/time.h"
+#include "node/request/forward.h"
+#include "node/serving/reads.h"
+
+namespace quorate::node {
+
+class CacheGate {
+ public:
+  // The origin of a log entry: a batch of client commands (kBatch), or a command that removes
+  // expired data (kDue). The gate can hold back one entry of each kind at a time.
+  enum class EntrySource : uint8_t { kBatch, kDue };
+
+  virtual ~CacheGate() = default;
+
+  // ---- writes -----------------------------------------------------------------------------------
+  // Returns true if the caller must ask may_pass() before it proposes an entry. It is false for
+  // most groups, because none of their values are cached.
+  [[nodiscard]] virtual bool is_guarded() const = 0;
+  // Returns true if the log entry `payload` may be proposed now. Starts to invalidate the cached
+  // values that the entry may change, and returns false until that is complete. REQUIRES: repeated
+  // calls for one `source` use the same payload, until passed() is called for that source.
+  [[nodiscard]] virtual bool may_pass(EntrySource source, std::string_view payload,
+                                      Instant now) = 0;
+  // Tells the gate what happened to the entry that may_pass() was asked about: `index` is its log
+  // index, or an error if it will not be proposed.
+  virtual void passed(EntrySource source, const Result<Index>& index) = 0;
+  virtual void on_applied() = 0;
+  // Returns true if may_pass() has blocked an entry since the last take_waiting(). The group should
+  // then try again to propose that entry.
+  [[nodiscard]] virtual bool take_waiting() = 0;
+
+  // ---- requests from other caches ---------------------------------------------------------------
+  // Appends a header (coherence::Fill) to `answer`. The header tells the requesting node,
+  // `read.keeper`, whether it may cache the response, and for how long. `time` is the time of the
+  // read.
+  virtual void write_fill(const WaitingRead& read, Stamp time, std::string& answer) = 0;
+  // Called if this replica cannot serve `read` and forwards it. The response will tell the
+  // requesting node not to cache the value.
+  virtual void forbid_caching(WaitingRead& read) = 0;
+  // Serves a request for an unlogged value: a cache entry that is not replicated and exists only in
+  // the leader's memory. Returns false, and leaves the request unchanged, if caching is off.
+  // REQUIRES: this replica is the leader.
+  [[nodiscard]] virtual bool serve_from_memory(Forwarded& request) = 0;
+
+  // ---- leadership -------------------------------------------------------------------------------
+  // Called when the replica has gained or lost the leadership.
+  virtual void restart(Instant now) = 0;
+  // The replica is about to be destroyed.
+  virtual void close(Instant now) = 0;
+  // Returns true if the leadership may be transferred now. Returns false while a write-back cache
+  // has unsaved values, because no other node has them. In that case, tick() starts the transfer
+  // once the values are saved. Returns an error if a recent attempt to save the values has failed.
+  [[nodiscard]] virtual Result<bool> prepare_transfer(NodeId target, Instant now) = 0;
+  // Called when a leadership transfer begins.
+  virtual void on_transfer() = 0;
+
+  // ---- time -------------------------------------------------------------------------------------
+  virtual void tick(Instant now) = 0;
+  // An idle group normally gets no ticks. Returns true if the cache protocol needs them anyway.
+  [[nodiscard]] virtual bool wants_ticks() const = 0;
+  // True if a log entry or a leadership transfer is waiting for the cache protocol. The group must
+  // then get every tick, so that it notices at once when the wait is over.
+  [[nodiscard]] virtual bool is_blocking() const = 0;
+};
+
+}  // namespace quorate::node

@@ -1,0 +1,94 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "node/serving/expiry.h"
+
+#include <algorithm>
+#include <string>
+
+#include "base/limits.h"
+
+namespace quorate::node {
+namespace {
+
+// During a rolling upgrade, an expiry command may need a data format that the cluster has not
+// enabled yet. The leader then retries at this interval until the upgrade is finalized.
+constexpr Duration kUpgradePause = Duration::seconds(1);
+
+class HeardAt final : public state::Heard {
+ public:
+  HeardAt(const state::Leases& leases, Instant at) : leases_(leases), at_(at) {}
+  [[nodiscard]] Duration silence_of(state::ServiceId service,
+                                    std::string_view subject) const override {
+    return leases_.silence_of(service, subject, at_);
+  }
+
+ private:
+  const state::Leases& leases_;
+  const Instant at_;
+};
+
+}  // namespace
+
+bool Expiry::check(Stamp time, Instant now) {
+  if (!std::exchange(is_known_, true)) {
+    next_ = state_.machine().next_due();
+  }
+  leases_.listen(now);  // detects a process stall, which must not count as client silence
+  return command_.empty() && next_ <= time;
+}
+
+void Expiry::make_command(Stamp time, Instant now, uint8_t level) {
+  state::BatchWriter batch;
+  const Duration pause = state_.machine().add_due_commands(time, HeardAt(leases_, now), batch);
+  if (batch.level() > level) {  // the upgrade has not been finalized
+    again_ = now + kUpgradePause;
+  } else if (batch.empty()) {
+    again_ = now + pause;
+  } else {
+    command_ = Buffer::adopt(batch.build());
+  }
+}
+
+void Expiry::drop_command() {
+  index_ = Index();
+  again_ = Instant();
+  command_ = Buffer();
+}
+
+void Expiry::hear(const WaitingRead& beat, Instant now) {
+  const state::GroupMachine& machine = state_.machine();
+  std::vector<std::string> subjects;
+  machine.subjects(beat.service, beat.body, subjects);
+  for (const std::string& subject : subjects) {
+    leases_.hear(beat.service, subject, now,
+                 [&machine](state::ServiceId service, std::string_view known) {
+                   return machine.has_subject(service, known);
+                 });
+  }
+}
+
+void Expiry::keep(WaitingRead beat) {
+  if (beats_.size() >= limits::kPendingRequestsMax) {
+    beat.done(Status(Code::kResourceExhausted, "too many heartbeats are waiting; retry later"), {},
+              state_.origin());
+  } else {
+    beats_.push_back(std::move(beat));
+  }
+}
+
+void Expiry::refuse_beats() {
+  for (WaitingRead& beat : take_beats()) {
+    beat.done(Status(Code::kUnavailable,
+                     "the heartbeat was not confirmed: the leader changed or timed out"),
+              {}, state_.origin());
+  }
+}
+
+Instant Expiry::next_check(Instant now, Duration within) const {
+  if (!has_next() || !index_.none()) {
+    return Instant::never();
+  }
+  const Stamp time = state_.time_at(now);
+  return next_ < time + within ? std::max(again_, now + (next_ - time)) : Instant::never();
+}
+
+}  // namespace quorate::node

@@ -1,0 +1,102 @@
+// SPDX-License-Identifier: Apache-2.0
+// Expiry: finds what has expired in a leader's state machine, such as a TTL or a lease, and creates
+// the command that removes it. At most one expiry command is in flight.
+//
+//   check() --> make_command() --> caches are invalidated --> proposed() --> on_entry()
+//
+// Clients renew leases with heartbeats, which are not logged (state/leases.h). An expiry command in
+// flight may end the very lease that a heartbeat wants to renew. So the leader delays heartbeats
+// until that command is applied.
+#pragma once
+
+#include <utility>
+#include <vector>
+
+#include "base/bytes.h"
+#include "base/ids.h"
+#include "node/serving/reads.h"
+#include "node/storage/group_state.h"
+#include "state/leases.h"
+
+namespace quorate::node {
+
+class Expiry {
+ public:
+  explicit Expiry(const GroupState& state) : state_(state), next_(state.machine().next_due()) {}
+
+  // ---- the command ------------------------------------------------------------------------------
+  // Returns true if the leader may look for expired data now: the previous expiry command has been
+  // applied, and any delay set by make_command() has passed.
+  [[nodiscard]] bool may_check(Instant now) const { return index_.none() && now >= again_; }
+  // Returns true if a TTL or lease has run out at the leader's `time`, and no expiry command is
+  // waiting to be proposed.
+  [[nodiscard]] bool check(Stamp time, Instant now);
+  // Creates the command that removes expired data. If client heartbeats have renewed all leases
+  // that were about to expire, it creates no command and only schedules the next check. `level` is
+  // the newest data format that the cluster has enabled (see state::kFormatLevel).
+  void make_command(Stamp time, Instant now, uint8_t level);
+  // Returns the expiry command that waits to be proposed, or an empty buffer.
+  [[nodiscard]] const Buffer& command() const { return command_; }
+  [[nodiscard]] Buffer take_command() { return std::exchange(command_, Buffer()); }
+  void proposed(const Result<Index>& index) { index_ = index.ok() ? *index : Index(); }
+
+  // ---- events of the replica --------------------------------------------------------------------
+  // Called after each completely applied entry, to detect that the expiry command is no longer in
+  // flight.
+  void on_entry() {
+    if (index_ <= state_.applied()) {
+      index_ = Index();
+    }
+  }
+  // Called after the group has applied one or more entries, which may have changed its next
+  // deadline.
+  void on_applied() {
+    is_known_ = false;
+    again_ = Instant();
+  }
+  void on_restored() { is_known_ = false; }
+  // Forgets the pending expiry command. Called when the replica's role changes, because the command
+  // may then never be applied.
+  void drop_command();
+
+  // ---- heartbeats -------------------------------------------------------------------------------
+  [[nodiscard]] state::Leases& leases() { return leases_; }
+  [[nodiscard]] bool must_beats_wait() const {
+    return !index_.none() || !command_.empty() || state_.is_occupied();
+  }
+  // Renews the leases listed in a client's heartbeat. The client must not be told so while
+  // must_beats_wait() is true.
+  void hear(const WaitingRead& beat, Instant now);
+  // A client's heartbeat must wait while an expiry command is pending, because that command may end
+  // its lease (see must_beats_wait()). This queues the heartbeat, or rejects it if the queue is
+  // full.
+  void keep(WaitingRead beat);
+  [[nodiscard]] std::vector<WaitingRead> take_beats() { return std::exchange(beats_, {}); }
+  void refuse_beats();
+  [[nodiscard]] const std::vector<WaitingRead>& beats() const { return beats_; }
+
+  // ---- time, for a leader -----------------------------------------------------------------------
+  [[nodiscard]] bool has_next() const { return next_ != Stamp::never(); }
+  [[nodiscard]] bool is_due(Instant now) const {
+    return has_next() && may_check(now) && next_ <= state_.time_at(now);
+  }
+  // True if the leader should look for expired data now: either the next deadline has passed, or
+  // the state machine has changed, so that the next deadline is unknown.
+  [[nodiscard]] bool wants_check(Instant now) const {
+    return is_known_ ? is_due(now) : may_check(now);
+  }
+  // Returns the time of the next expiry check, or never() if nothing expires by now + `within`.
+  [[nodiscard]] Instant next_check(Instant now, Duration within) const;
+
+ private:
+  const GroupState& state_;
+  Stamp next_;            // the earliest expiry time in the state machine, as of the last check
+  bool is_known_ = true;  // next_ is up to date
+  Instant again_;         // no check is needed before this time
+  Index index_;           // the expiry command in flight; zero if there is none
+  Buffer command_;
+  state::Leases leases_;
+  std::vector<WaitingRead> beats_;
+};
+
+}  // namespace quorate::node

@@ -1,0 +1,38 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "node/serving/expiry.h"
+
+#include <gtest/gtest.h>
+
+#include "node/part_test.h"
+
+namespace quorate::node {
+namespace {
+
+TEST_F(OnePart, one_expiry_command_is_under_way_at_a_time_and_heartbeats_wait_for_it) {
+  GroupState state = new_state();
+  Expiry expiry(state);
+  const auto second = kv::Lifetime::lasting(Duration::seconds(1));
+  ASSERT_TRUE(apply(state, next_entry(state, batch_of(put_of("k", second)))).ok());
+  expiry.on_applied();
+  EXPECT_TRUE(expiry.wants_check(context_.now));
+  EXPECT_FALSE(expiry.check(state.time_at(context_.now), context_.now));
+  EXPECT_EQ(expiry.next_check(context_.now, Duration::millis(50)), Instant::never());
+
+  pass(Duration::seconds(2));
+  const Stamp time = state.time_at(context_.now);
+  ASSERT_TRUE(expiry.check(time, context_.now));
+  expiry.make_command(time, context_.now, state::kFormatLevel);
+  const raft::Entry entry = next_entry(state, std::string(expiry.take_command().view()));
+  expiry.proposed(entry.index);
+  EXPECT_FALSE(expiry.may_check(context_.now));
+  EXPECT_TRUE(expiry.must_beats_wait());
+
+  ASSERT_TRUE(apply(state, entry).ok());
+  expiry.on_entry();
+  expiry.on_applied();
+  EXPECT_FALSE(expiry.must_beats_wait());
+  EXPECT_FALSE(expiry.check(time, context_.now));
+}
+
+}  // namespace
+}  // namespace quorate::node

@@ -1,0 +1,216 @@
+// SPDX-License-Identifier: Apache-2.0
+// Proposals: tracks the commands of one group from request to response, on the replica that
+// accepted them as the leader.
+//
+//   add()  ->  open batch  ->  take_batch()/proposed()  ->  in flight  ->  answered by apply
+//
+// There is no batching window: the open batch is whatever arrived since the last one was taken. A
+// command that would make it too large for one entry starts another batch. An entry in flight has
+// exactly one of three outcomes, decided by the (index, term) at which it was proposed:
+//   1. An entry of the same term is applied at its index: the commands get their responses.
+//   2. An entry of another term is applied there: the commands were displaced, had no effect, and
+//      are given back to be proposed again. But if a newer command of the group has been forwarded
+//      to another node meanwhile, a retry would break their order. The displaced commands then fail
+//      with kUnavailable, which a client can safely retry.
+//   3. A command times out first, or a snapshot skips the index: kUnknownOutcome.
+//
+// A command with kOwnSession (state/slots.h) asks this node to retry it until it is applied exactly
+// once. If this node is the leader, the command is logged without a session id: the rules above
+// already reveal its outcome, so no deduplication is needed. Such commands need not keep their
+// order, so a displaced one is always retried, even if later commands have been forwarded.
+//
+// Commands in flight do not fail when this replica loses the leadership, because the next leader
+// may still commit their entry.
+#pragma once
+
+#include <cstdint>
+#include <map>
+#include <optional>
+#include <span>
+#include <string>
+#include <utility>
+#include <vector>
+
+#include "base/bytes.h"
+#include "base/ids.h"
+#include "base/limits.h"
+#include "base/time.h"
+#include "node/serving/fair_queue.h"
+#include "state/batch.h"
+#include "state/proposer.h"
+
+namespace quorate::node {
+
+class Proposals {
+ public:
+  explicit Proposals(GroupId group, NodeId node) : group_(group), node_(node) {}
+
+  // ---- the open batch ---------------------------------------------------------------------------
+  // `sender` must be set if, and only if, the command is speculative.
+  void add(const state::Command& command, state::Done&& done, Instant deadline,
+           std::optional<Sender> sender = {});
+  [[nodiscard]] bool has_batch() const { return !full_.empty() || !open_.empty(); }
+  // Returns the size of the commands that are not yet proposed, so that the caller can decide
+  // whether to wait for a larger batch. If a batch already accepts no more commands, returns
+  // limits::kRequestBytesMax.
+  [[nodiscard]] size_t batch_bytes() const {
+    return full_.empty() ? batch_.bytes() : limits::kRequestBytesMax;
+  }
+  [[nodiscard]] size_t pending() const { return pending_; }
+
+  // Closes the oldest batch if it is still open, and returns its payload. REQUIRES: has_batch().
+  [[nodiscard]] const Buffer& next_batch();
+  // Returns true if the oldest batch contains a command, such as a script, that the leader must
+  // execute speculatively before it is logged.
+  [[nodiscard]] bool next_is_speculative() const {
+    return full_.empty() ? open_is_speculative_ : full_.front().is_speculative;
+  }
+  // Splits the oldest batch after its first `count` commands. REQUIRES: next_batch() was called.
+  void cut_next(size_t count);
+  // Returns the sender of a command of the oldest batch, if that command is speculative.
+  [[nodiscard]] std::optional<Sender> sender_in_next(size_t ordinal) const {
+    return full_.front().commands[ordinal].sender;
+  }
+  // Records how long the first commands of the oldest batch have run speculatively, for reorder().
+  void charge_next(std::span<const Duration> times);
+  // Separates the waiting speculative commands from the other waiting commands, and sorts them by
+  // their senders' ranks (fair_queue.h). Those senders never rely on the order. The other commands
+  // keep theirs. One call copies a limited number of bytes, and returns false if another call is
+  // needed. REQUIRES: no batch is being executed.
+  //
+  // If the last charged script has reached the time limit, its waiting calls are then refused as
+  // overloaded. Most of them would time out otherwise, which makes their nodes unready.
+  enum class First : uint8_t { kWrites, kScripts };
+  [[nodiscard]] bool reorder(First first);
+  // Removes the oldest batch and returns its payload. The caller must then call proposed() or
+  // refused(). Before logging the payload, the caller may replace its scripts by the changes that
+  // they made when the leader executed them speculatively. If another leader later overwrites the
+  // log entry, the retry uses the original commands.
+  [[nodiscard]] Buffer take_batch();
+  // Increases whenever the oldest batch is taken, is reordered, or loses a command to a timeout.
+  // Callers use it to detect that the next batch has changed.
+  [[nodiscard]] uint64_t batches_taken() const { return batches_taken_; }
+  void proposed(Index index, Term term);
+  void refused(const Status& status);
+  // Passes all unproposed commands to `take_back`. They were never logged, so they may safely be
+  // sent to another leader. The string views in a command are valid only during the call.
+  using TakeBack = UniqueFunction<void(const state::BatchCommand&, state::Done, Instant deadline)>;
+  void give_back(TakeBack take_back);
+  // Like give_back(), but only for the oldest batch. REQUIRES: next_batch() was called.
+  void give_back_next(TakeBack take_back);
+
+  // ---- outcomes ---------------------------------------------------------------------------------
+  // Must be called before the entry (index, term) is applied. Returns true if the entry was
+  // proposed here; the caller then calls answer() for each command in order, and finish().
+  //
+  // Any entry, wherever it was proposed, may reveal that another leader has overwritten proposals
+  // of this replica. If has_displaced() is true afterwards, call give_back_displaced().
+  [[nodiscard]] bool begin_apply(Index index, Term term);
+  [[nodiscard]] bool has_displaced() const { return !displaced_.empty(); }
+  // Passes the commands of overwritten entries to `take_back` for a retry. They come in reverse
+  // order, so that the receiver can push each to the front of its queue.
+  void give_back_displaced(TakeBack take_back);
+  // Returns true if a proposed command may still need a retry, because it is not yet known whether
+  // its log entry will be committed or overwritten by a new leader.
+  [[nodiscard]] bool outcome_open() const;
+  // Called when this former leader forwards a new command to another node, so that it overtakes the
+  // commands in flight here. If the new leader overwrites their entries, those commands now fail,
+  // because a retry would run them out of order. Commands with kOwnSession need not keep their
+  // order, so they are still retried.
+  void overtake();
+  void answer(size_t ordinal, const Status& status, std::string_view answer, const state::Origin&);
+  void finish();
+  // Returns true between begin_apply() and finish(), which may be several iterations of the event
+  // loop apart.
+  [[nodiscard]] bool is_applying() const { return !applying_.empty(); }
+  // Called when a snapshot has replaced the log through `index`. The commands proposed at these
+  // indexes fail with kUnknownOutcome.
+  void jumped_over(Index index);
+  // Fails the commands whose deadline has passed. Must be called regularly. If `is_speculating`,
+  // the oldest batch is left alone, because the leader is executing it before logging it (see
+  // next_is_speculative()). Returns the largest Pending::wait of the failed commands, or zero.
+  Duration sweep(Instant now, bool is_speculating = false);
+  // Fails all commands, because the replica is being destroyed.
+  void abandon();
+
+ private:
+  struct Pending {
+    Pending(state::Done&& done_in, Instant deadline_in, Duration wait_in,
+            std::optional<Sender> sender_in, bool is_own_in)
+        : done(std::move(done_in)),
+          deadline(deadline_in),
+          wait(wait_in),
+          sender(sender_in),
+          is_own(is_own_in) {}
+    [[nodiscard]] bool is_speculative() const { return sender.has_value(); }
+
+    state::Done done;
+    Instant deadline;
+    // The time from add() to the deadline. It is zero for a speculative command, because only its
+    // frontend knows whether its timeout counts (see RequestTimeout).
+    Duration wait;
+    std::optional<Sender> sender;
+    bool is_own;  // submitted with kOwnSession, so it may be retried out of order
+  };
+  // A batch that was proposed as the entry (index, term) and has no outcome yet.
+  struct Flight {
+    Index index;
+    Term term;
+    Buffer payload;
+    std::vector<Pending> commands;
+    Instant earliest = Instant::never();  // earliest pending deadline; never() if none
+    bool overtaken = false;
+  };
+
+  struct Batch {
+    Buffer payload;
+    std::vector<Pending> commands;
+    bool is_speculative = false;
+  };
+
+  // Commands that are not speculative have no rank, which sorts before any rank.
+  using Rank = std::optional<FairQueue::Rank>;
+
+  [[nodiscard]] Rank rank_of(const Pending& pending) const;
+  void move_writes_to_back();
+  void refuse_calls_of(uint32_t script);
+  // Returns the lowest and the highest rank of the batch's commands.
+  [[nodiscard]] std::pair<Rank, Rank> ranks_of(const Batch& batch) const;
+  // Adds the command to the open batch, or to a new one if it does not fit. The caller must then
+  // append its Pending to open_.
+  void append(const state::BatchCommand& command, bool is_speculative);
+  [[nodiscard]] Batch close_batch();
+  // Makes the newest closed batch the open one again. REQUIRES: the open batch is empty.
+  void reopen_batch();
+  void fail(std::vector<Pending>& commands, const Status& status);
+  // Copies the commands into one batch for each distinct value of `key_of(ordinal, pending)`.
+  template <class Key, class KeyOf>
+  [[nodiscard]] static std::map<Key, Batch> partition(Batch batch, const KeyOf& key_of);
+  // Removes the commands for which `leaves(ordinal, pending)` is true, and returns them.
+  template <class Leaves>
+  [[nodiscard]] static Batch split(Batch& batch, const Leaves& leaves);
+  void give_back(Batch batch, TakeBack& take_back);
+  void give_back(Flight& flight, TakeBack& take_back);
+  void give_back(state::BatchCommand command, Pending& pending, TakeBack& take_back);
+  [[nodiscard]] Duration sweep_batches(Instant now, bool is_speculating);
+  [[nodiscard]] Duration sweep(Flight& flight, Instant now, const Status& status);
+
+  const GroupId group_;
+  const NodeId node_;
+  state::BatchWriter batch_;
+  std::vector<Pending> open_;
+  bool open_is_speculative_ = false;
+  std::vector<Batch> full_;     // closed batches, oldest first
+  std::vector<Pending> taken_;  // the commands between take_batch() and proposed()
+  Buffer taken_payload_;        // the payload of the commands in taken_
+  uint64_t batches_taken_ = 0;
+  std::vector<Flight> flights_;    // sorted by index
+  std::vector<Flight> displaced_;  // overwritten entries that wait for a retry, sorted by index
+  std::vector<Pending> applying_;
+  std::vector<std::vector<Pending>> spare_;  // empty vectors, kept for their capacity
+  size_t pending_ = 0;
+  FairQueue fair_queue_;
+  std::optional<uint32_t> endless_script_;  // see reorder()
+};
+
+}  // namespace quorate::node

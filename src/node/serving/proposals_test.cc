@@ -1,0 +1,359 @@
+// SPDX-License-Identifier: Apache-2.0
+// Tests of a command's path from its proposal to its answer.
+#include "node/serving/proposals.h"
+
+#include <gtest/gtest.h>
+
+namespace quorate::node {
+namespace {
+
+constexpr Instant at(int64_t millis) { return Instant() + Duration::millis(millis); }
+
+class ProposalsTest : public ::testing::Test {
+ protected:
+  void add(const std::string& name, int64_t deadline = 1000, std::optional<Sender> sender = {}) {
+    state::Command command;
+    command.body = name;
+    proposals.add(
+        command,
+        [this, name](const Status& status, std::string_view answer, const state::Origin&) {
+          heard += name + "=" +
+                   (status.ok() ? std::string(answer) : std::string(row_of(status.code()).name)) +
+                   " ";
+        },
+        at(deadline), sender);
+  }
+  // Proposes all batches, and returns the first letter of each command, with a space after each
+  // batch.
+  std::string propose_all() {
+    std::string order;
+    for (uint64_t index = 5; proposals.has_batch(); ++index) {
+      const Buffer payload = proposals.take_batch();
+      EXPECT_LE(payload.size(), limits::kRequestBytesMax);
+      state::BatchReader reader(payload.view());
+      for (state::BatchCommand command; reader.next(command);) {
+        order += command.body[0];
+      }
+      order += ' ';
+      proposals.proposed(Index(index), Term(1));
+    }
+    return order;
+  }
+  void propose(uint64_t index, uint64_t term) {
+    (void)proposals.take_batch();
+    proposals.proposed(Index(index), Term(term));
+  }
+  // Returns the displaced commands in the order in which they are handed back, newest first.
+  std::string take_back() {
+    std::string back;
+    proposals.give_back_displaced([&](const state::BatchCommand& command, state::Done done,
+                                      Instant deadline) {
+      back += std::string(command.body) + "@" + std::to_string((deadline - at(0)).millis()) + " ";
+      done(Status::success(), "elsewhere", {});
+    });
+    return back;
+  }
+  // Applies an entry whose commands answer "1", "2", ...
+  bool apply(uint64_t index, uint64_t term, size_t commands = 0) {
+    const bool ours = proposals.begin_apply(Index(index), Term(term));
+    for (size_t i = 0; ours && i < commands; ++i) {
+      proposals.answer(i, Status::success(), std::to_string(i + 1), {});
+    }
+    if (ours) {
+      proposals.finish();
+    }
+    return ours;
+  }
+
+  Proposals proposals{GroupId(1), NodeId(1)};
+  std::string heard;
+};
+
+TEST_F(ProposalsTest, after_a_slow_script_writes_go_first_and_that_script_goes_last) {
+  const Sender slow{.user = 1, .script = 1};
+  add("s", 1000, slow);
+  add("1");
+  add("u", 1000, Sender{.user = 1, .script = 2});
+  (void)proposals.next_batch();
+  add("t", 1000, slow);
+  add("o", 1000, Sender{.user = 2, .script = 3});
+  add("2");
+  add("p", 1000, Sender{.user = 3, .script = 4});
+  proposals.charge_next({{Duration::seconds(4)}});
+  EXPECT_TRUE(proposals.reorder(Proposals::First::kWrites));
+  EXPECT_EQ(propose_all(), "1 2 op u s t ");
+}
+
+TEST_F(ProposalsTest, after_a_long_write_scripts_go_first_and_the_writes_share_an_entry) {
+  add("1");
+  add("s", 1000, Sender{.user = 1, .script = 1});
+  add("2");
+  EXPECT_TRUE(proposals.reorder(Proposals::First::kScripts));
+  add("3");
+  EXPECT_EQ(propose_all(), "s 123 ");
+}
+
+TEST_F(ProposalsTest, the_waiting_calls_of_an_endless_script_are_refused) {
+  const Sender endless{.user = 1, .script = 1};
+  add("s", 1000, endless);
+  (void)proposals.next_batch();
+  add("t", 1000, endless);
+  add("u", 1000, Sender{.user = 1, .script = 2});
+  proposals.charge_next({{Duration::millis(limits::kSpeculationMillisMax)}});
+  propose(4, 1);
+  EXPECT_TRUE(proposals.reorder(Proposals::First::kWrites));
+  EXPECT_EQ(heard, "t=resource_exhausted ");
+  add("v", 1000, endless);
+  EXPECT_TRUE(proposals.reorder(Proposals::First::kWrites));
+  EXPECT_EQ(propose_all(), "u v ");
+}
+
+TEST_F(ProposalsTest, a_backlog_of_large_scripts_does_not_hide_another_users_script) {
+  const std::string large(limits::kRequestBytesMax / 3, 'x');
+  for (int count = 0; count < 10; ++count) {
+    add("s" + large, 1000, Sender{.user = 1, .script = 1});
+    add(std::to_string(count));
+  }
+  add("o", 1000, Sender{.user = 2, .script = 3});
+  proposals.charge_next({{Duration::seconds(4)}});
+  EXPECT_FALSE(proposals.reorder(Proposals::First::kWrites));
+  EXPECT_FALSE(proposals.reorder(Proposals::First::kWrites));
+  EXPECT_TRUE(proposals.reorder(Proposals::First::kWrites));
+  EXPECT_EQ(propose_all(), "01 23 45 67 89 o ss ss ss ss ss ");
+}
+
+// Otherwise a backlog of large commands that waited for a leader would be rejected as a whole.
+TEST_F(ProposalsTest, what_is_too_much_for_one_entry_goes_in_several_in_order) {
+  const std::string great(limits::kRequestBytesMax / 3, 'x');
+  for (const char* const name : {"a", "b", "c", "d", "e"}) {
+    add(name + great);
+  }
+  EXPECT_EQ(propose_all(), "ab cd e ");
+  EXPECT_EQ(proposals.pending(), 5u);
+}
+
+TEST_F(ProposalsTest, batches_that_wait_are_given_back_and_swept_whole) {
+  const std::string great(limits::kRequestBytesMax / 2, 'x');
+  add("a" + great);
+  add("b" + great);
+  add("c");
+  std::string back;
+  proposals.give_back([&](const state::BatchCommand& command, state::Done done, Instant) {
+    back += command.body[0];
+    done(Status::success(), "", {});
+  });
+  EXPECT_EQ(back, "abc");
+  add("d" + great, 10);
+  add("e" + great, 20);
+  proposals.sweep(at(15));
+  EXPECT_EQ(proposals.pending(), 1u);
+  proposals.sweep(at(25));
+  EXPECT_EQ(proposals.pending(), 0u);
+}
+
+TEST_F(ProposalsTest, commands_of_one_batch_are_answered_in_order) {
+  add("a");
+  add("b");
+  propose(5, 2);
+  EXPECT_EQ(proposals.pending(), 2u);
+  EXPECT_TRUE(apply(5, 2, 2));
+  EXPECT_EQ(heard, "a=1 b=2 ");
+  EXPECT_EQ(proposals.pending(), 0u);
+}
+
+TEST_F(ProposalsTest, an_open_batch_is_given_back_command_by_command) {
+  add("a", 300);
+  propose(5, 2);
+  add("b", 100);
+  add("c", 200);
+  std::string back;
+  proposals.give_back([&](const state::BatchCommand& command, state::Done done, Instant deadline) {
+    back += std::string(command.body) + "@" + std::to_string((deadline - at(0)).millis()) + " ";
+    done(Status::success(), "elsewhere", {});
+  });
+  EXPECT_EQ(back, "b@100 c@200 ");
+  EXPECT_EQ(heard, "b=elsewhere c=elsewhere ");
+  EXPECT_EQ(proposals.pending(), 1u);
+  EXPECT_FALSE(proposals.has_batch());
+  EXPECT_TRUE(apply(5, 2, 1));
+}
+
+TEST_F(ProposalsTest, an_entry_of_another_term_at_our_index_means_it_never_happened) {
+  add("a", 300);
+  add("b", 400);
+  propose(5, 2);
+  EXPECT_TRUE(proposals.outcome_open());
+  EXPECT_FALSE(apply(5, 3));
+  EXPECT_EQ(heard, "") << "nobody has to know";
+  EXPECT_TRUE(proposals.has_displaced());
+  EXPECT_FALSE(proposals.outcome_open());
+  EXPECT_EQ(take_back(), "b@400 a@300 ");
+  EXPECT_FALSE(proposals.has_displaced());
+  EXPECT_EQ(proposals.pending(), 0u);
+}
+
+TEST_F(ProposalsTest, a_later_term_ends_everything_proposed_beyond_it) {
+  add("a");
+  propose(7, 2);
+  add("b");
+  propose(8, 2);
+  EXPECT_FALSE(apply(6, 3));
+  EXPECT_EQ(take_back(), "b@1000 a@1000 ");
+}
+
+TEST_F(ProposalsTest, a_later_term_ends_older_ones_and_not_what_was_proposed_in_office_again) {
+  add("a");
+  propose(7, 2);
+  add("b");
+  propose(9, 4);
+  EXPECT_FALSE(apply(6, 3));
+  EXPECT_EQ(take_back(), "") << "b went before it";
+  EXPECT_EQ(heard, "a=unavailable ");
+  EXPECT_TRUE(apply(9, 4, 1));
+  EXPECT_EQ(heard, "a=unavailable b=1 ");
+}
+
+TEST_F(ProposalsTest, what_a_later_command_has_overtaken_is_not_given_back) {
+  add("a");
+  propose(5, 2);
+  proposals.overtake();
+  EXPECT_FALSE(proposals.outcome_open());
+  EXPECT_FALSE(apply(5, 3));
+  EXPECT_EQ(take_back(), "");
+  EXPECT_EQ(heard, "a=unavailable ");
+}
+
+TEST_F(ProposalsTest, who_has_been_answered_already_is_not_given_back) {
+  add("a", 100);
+  add("b", 900);
+  add("c", 100);
+  propose(5, 2);
+  proposals.sweep(at(100));
+  EXPECT_EQ(heard, "a=unknown_outcome c=unknown_outcome ");
+  EXPECT_TRUE(proposals.outcome_open());
+  EXPECT_FALSE(apply(5, 3));
+  EXPECT_EQ(take_back(), "b@900 ");
+  EXPECT_EQ(proposals.pending(), 0u);
+}
+
+TEST_F(ProposalsTest, an_outcome_that_nobody_waits_for_is_not_open) {
+  add("a", 100);
+  propose(5, 2);
+  proposals.sweep(at(100));
+  EXPECT_FALSE(proposals.outcome_open());
+}
+
+TEST_F(ProposalsTest, what_another_leader_cut_off_is_unknown_when_its_place_is_proposed_again) {
+  add("a");
+  propose(7, 2);
+  add("b");
+  propose(8, 2);
+  add("c");
+  propose(9, 2);
+  add("d");
+  propose(8, 4);  // its log ended at 7 when it was re-elected
+  EXPECT_EQ(heard, "c=unknown_outcome b=unknown_outcome ");
+  EXPECT_EQ(proposals.pending(), 2u);
+  EXPECT_TRUE(apply(7, 2, 1)) << "an entry below the cut may still be committed";
+  EXPECT_TRUE(apply(8, 4, 1));
+  EXPECT_EQ(heard, "c=unknown_outcome b=unknown_outcome a=1 d=1 ");
+}
+
+TEST_F(ProposalsTest, an_older_entry_below_ours_decides_nothing) {
+  add("a");
+  propose(7, 2);
+  EXPECT_FALSE(apply(6, 2));
+  EXPECT_EQ(heard, "");
+  EXPECT_TRUE(apply(7, 2, 1));
+  EXPECT_EQ(heard, "a=1 ");
+}
+
+TEST_F(ProposalsTest, a_late_answer_is_an_unknown_outcome_and_its_neighbours_wait_on) {
+  add("a", 100);
+  add("b", 900);
+  propose(5, 2);
+  proposals.sweep(at(99));
+  EXPECT_EQ(heard, "");
+  proposals.sweep(at(100));
+  EXPECT_EQ(heard, "a=unknown_outcome ");
+  EXPECT_TRUE(apply(5, 2, 2));
+  EXPECT_EQ(heard, "a=unknown_outcome b=2 ");
+}
+
+TEST_F(ProposalsTest, what_was_never_proposed_times_out_without_effect) {
+  add("a", 100);
+  proposals.sweep(at(100));
+  EXPECT_EQ(heard, "a=timeout ");
+  EXPECT_FALSE(proposals.has_batch());
+}
+
+TEST_F(ProposalsTest, a_late_command_leaves_its_batch_and_the_others_stay) {
+  add("a", 900);
+  add("b", 100);
+  add("c", 900);
+  (void)proposals.next_batch();
+  proposals.sweep(at(100), true);
+  EXPECT_EQ(heard, "") << "it is being tried";
+  proposals.sweep(at(100));
+  propose(5, 2);
+  EXPECT_TRUE(apply(5, 2, 2));
+  EXPECT_EQ(heard, "b=timeout a=1 c=2 ");
+}
+
+TEST_F(ProposalsTest, a_snapshot_over_the_index_leaves_the_outcome_unknown) {
+  add("a");
+  propose(5, 2);
+  add("b");
+  propose(6, 2);
+  proposals.jumped_over(Index(5));
+  EXPECT_EQ(heard, "a=unknown_outcome ");
+  EXPECT_TRUE(apply(6, 2, 1));
+}
+
+TEST_F(ProposalsTest, a_refused_batch_fails_whole) {
+  add("a");
+  add("b");
+  (void)proposals.take_batch();
+  proposals.refused(Status(Code::kResourceExhausted, "full"));
+  EXPECT_EQ(heard, "a=resource_exhausted b=resource_exhausted ");
+}
+
+TEST_F(ProposalsTest, a_callback_may_propose_again) {
+  state::Command command;
+  command.body = "x";
+  proposals.add(
+      command, [this](const Status&, std::string_view, const state::Origin&) { add("again"); },
+      at(1000));
+  propose(5, 2);
+  EXPECT_TRUE(apply(5, 2, 1));
+  EXPECT_TRUE(proposals.has_batch());
+  propose(6, 2);
+  EXPECT_TRUE(apply(6, 2, 1));
+  EXPECT_EQ(heard, "again=1 ");
+}
+
+TEST_F(ProposalsTest, a_replica_that_goes_tells_everyone) {
+  add("a");
+  propose(5, 2);
+  add("b");
+  proposals.abandon();
+  EXPECT_EQ(heard, "a=unknown_outcome b=unavailable ");
+  EXPECT_EQ(proposals.pending(), 0u);
+}
+
+// A large entry is applied in parts.
+TEST_F(ProposalsTest, nobody_waits_for_the_rest_of_an_entry_that_a_snapshot_replaced) {
+  add("a");
+  add("b");
+  propose(5, 2);
+  EXPECT_TRUE(proposals.begin_apply(Index(5), Term(2)));
+  proposals.answer(0, Status::success(), "1", {});
+  EXPECT_TRUE(proposals.is_applying());
+  proposals.jumped_over(Index(9));
+  EXPECT_EQ(heard, "a=1 b=unknown_outcome ");
+  EXPECT_FALSE(proposals.is_applying());
+  EXPECT_EQ(proposals.pending(), 0u);
+}
+
+}  // namespace
+}  // namespace quorate::node

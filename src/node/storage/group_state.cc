@@ -1,0 +1,51 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "node/storage/group_state.h"
+
+#include <utility>
+
+#include "base/assert.h"
+
+namespace quorate::node {
+
+bool Slices::carry_out(state::LongWork& work) {
+  if (is_paused()) {
+    ASSERT(&work == work_, "no other work may start while a command is paused");
+    if (!fiber_->resume()) {
+      return false;
+    }
+    end_ = Instant();
+  } else {
+    work_ = &work;
+    fiber_ = context_.fibers.acquire();
+    if (fiber_ == nullptr) {
+      run();  // no memory for a stack: run to completion, blocking the other groups
+      return true;
+    }
+    if (!fiber_->start(*this)) {
+      paused_since_ = context_.clock.now();
+      return false;
+    }
+  }
+  context_.fibers.give_back(std::move(fiber_));
+  return true;
+}
+
+void Slices::stop() {
+  if (is_paused()) {
+    is_stopping_ = true;
+    const bool has_ended = carry_out(*work_);
+    ASSERT(has_ended);
+    is_stopping_ = false;
+  }
+}
+
+bool Slices::maybe_yield() {
+  if (!is_stopping_ && fiber_ != nullptr &&
+      (++yield_points_ >= context_.options.yield_points_per_turn || !has_time())) {
+    ++context_.counters.pauses;
+    fiber_->pause();
+  }
+  return !is_stopping_;
+}
+
+}  // namespace quorate::node

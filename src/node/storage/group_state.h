@@ -1,0 +1,234 @@
+// SPDX-License-Identifier: Apache-2.0
+// GroupState: the state machine of one replica, its applied index, and whether it may be read. Long
+// work, such as a script, can pause midway to yield to the event loop. That includes a speculation,
+// in which the leader executes a script before logging it. The methods use these terms:
+//
+//   whole               the machine is usable: it is neither halted nor being rebuilt
+//   between entries     it is exactly at applied(); otherwise part of the next entry is applied
+//   occupied            a command or a speculation has paused, so clients must not see the state
+#pragma once
+
+#include <algorithm>
+#include <cstdint>
+#include <memory>
+#include <utility>
+
+#include "base/ids.h"
+#include "base/mutant.h"
+#include "base/time.h"
+#include "env/steady_clock.h"
+#include "node/runtime/completion_mark.h"
+#include "node/runtime/context.h"
+#include "node/runtime/fiber.h"
+#include "raft/types.h"
+#include "state/group_machine.h"
+#include "state/proposer.h"
+
+namespace quorate::node {
+
+// GroupTime: the clock of one group, which keeps running across leader changes.
+//
+// The timestamps of a group never decrease. The newest timestamp may be ahead of this node's wall
+// clock, if the previous leader's clock was ahead. Freezing the group's time until the wall clock
+// catches up would let keys outlive their TTL. So the group's time continues from the newest
+// timestamp, and runs 1/8 slower than the wall clock until the two meet.
+class GroupTime {
+ public:
+  // Records the timestamp of a log entry. `now` is when this replica learned of it.
+  void learn(Stamp stamp, Instant now) {
+    if (stamp > least(now)) {
+      stamp_ = stamp;
+      since_ = now;
+    }
+  }
+  // Returns the group's current time. REQUIRES: `clock` is this node's wall time at `now`.
+  [[nodiscard]] Stamp at(Stamp clock, Instant now) const { return std::max(clock, least(now)); }
+
+ private:
+  [[nodiscard]] Stamp least(Instant now) const {
+    if (now <= since_ || MUTANT(time_waits_for_the_clock)) {
+      return stamp_;
+    }
+    const Duration passed = now - since_;
+    return stamp_ + (passed - passed / env::SteadyClock::kSlewShare);
+  }
+
+  Stamp stamp_;
+  Instant since_;
+};
+
+// Slices: the time slice that a group's state machine gets in one iteration of the event loop.
+//
+// Short commands run on the loop's stack, and a slice can only end between two of them. A long
+// command or a speculative execution (of a script, before it is logged) runs on a fiber, so that
+// its maybe_yield() can return to the loop when the slice is over. The next slice resumes it. A
+// group has at most one such paused job at a time.
+class Slices final : public state::Pace, private state::Yielder, private Fiber::Job {
+ public:
+  static constexpr Duration kLength = Duration::millis(3);
+
+  explicit Slices(Context& context) : context_(context) {}
+
+  void begin(Instant now) {
+    end_ = now + kLength;
+    yield_points_ = 0;
+  }
+  bool may_go_on() override { return !is_stepping_ && has_time(); }
+  // While this is set, the time slice ends after each command, so commands are applied one by one.
+  // The crash guard (crash_guard.h) uses this to find out which command crashes the node.
+  void set_stepping(bool is_stepping) { is_stepping_ = is_stepping; }
+  // From now on, each completed command advances `mark`.
+  void report_to(CompletionMark& mark) { mark_ = &mark; }
+  void on_completed(Index entry, uint32_t position) override {
+    if (mark_ != nullptr) {
+      mark_->advance({entry.value(), position + 1});
+    }
+  }
+  // Starts or resumes `work`. Returns true if the work has finished, and false if it has paused
+  // because the time slice is over. Work that finishes after a pause also ends the current time
+  // slice, so that waiting reads are served before the next long command starts.
+  bool carry_out(state::LongWork& work) override;
+  // Aborts paused work, if there is any. The work is resumed, and each of its calls to
+  // maybe_yield() returns false, which tells it to give up.
+  void stop();
+
+  [[nodiscard]] bool is_paused() const { return fiber_ != nullptr; }
+  // The time at which the paused work first paused. REQUIRES: is_paused().
+  [[nodiscard]] Instant paused_since() const { return paused_since_; }
+
+ private:
+  void run() override { work_->run(this); }
+  bool maybe_yield() override;
+  [[nodiscard]] bool has_time() const { return context_.clock.now() < end_; }
+
+  Context& context_;
+  CompletionMark* mark_ = nullptr;
+  Instant end_;
+  Instant paused_since_;
+  uint32_t yield_points_ = 0;  // calls of maybe_yield() in this slice
+  bool is_stopping_ = false;
+  bool is_stepping_ = false;
+  state::LongWork* work_ = nullptr;
+  std::unique_ptr<Fiber> fiber_;  // the fiber on which work_ runs
+};
+
+class GroupState {
+ public:
+  // The position in the log that a state machine has reached.
+  struct Position {
+    Index applied;
+    Stamp stamp;
+  };
+
+  GroupState(GroupId id, Context& context, std::unique_ptr<state::GroupMachine> machine,
+             Position at)
+      : id_(id), context_(context), machine_(std::move(machine)), slices_(context) {
+    jump_to(at, context.clock.now());
+  }
+
+  // ---- applying ---------------------------------------------------------------------------------
+  // Must be called before each call of apply(). An entry takes several calls if it does not fit
+  // into one time slice.
+  void begin_entry(const raft::Entry& entry) {
+    ASSERT(entry.index == applied_.next(), "entries must be applied in order, exactly once");
+    stamp_ = std::max(stamp_, entry.at);
+    applied_ = entry.index;
+  }
+  // Applies the entry's commands until all are done or the time slice is over. In the second case,
+  // applied() goes back to the previous index, and the same entry must be passed again. Fails if
+  // this release cannot decode the entry. `sink` may be null.
+  [[nodiscard]] Status apply(const raft::Entry& entry, state::AnswerSink* sink) {
+    Status status;
+    if (entry.kind == raft::EntryKind::kNoop) {
+      machine_->on_new_leader({stamp_, entry.index});
+    } else if (entry.kind == raft::EntryKind::kCommand) {
+      status = machine_->apply_some(entry.payload.view(), {stamp_, entry.index}, sink, &slices_,
+                                    in_entry_);
+      if (!status.ok() || !is_between_entries()) {
+        applied_ = entry.index.previous();
+      }
+    }
+    return status;
+  }
+  // Skips the command at next_command() without applying it. REQUIRES: !is_occupied().
+  void skip_command() { ++in_entry_; }
+  // Advances the group's clock (GroupTime) to the newest applied timestamp, if the clock is behind.
+  // `now` is the current time.
+  void learn_time(Instant now) { time_.learn(stamp_, now); }
+  // Sets the applied index and the timestamp, after the machine was restored from a snapshot.
+  void jump_to(Position at, Instant now) {
+    applied_ = at.applied;
+    stamp_ = at.stamp;
+    learn_time(now);
+  }
+  // Aborts a long command or speculative execution that has yielded midway. The state machine is
+  // then unusable until it is restored.
+  void stop() {
+    slices_.stop();
+    in_entry_ = 0;
+  }
+  // Returns the time spent applying entries since the newest snapshot. This estimates how long a
+  // restart would take to replay the log.
+  [[nodiscard]] Duration replay_time() const { return replay_time_; }
+  void add_replay_time(Duration took) { replay_time_ = replay_time_ + took; }
+  void forget_replay_time() { replay_time_ = Duration(); }
+  void set_halted(bool is_halted) { is_halted_ = is_halted; }
+  void set_rebuilding(bool is_rebuilding) { is_rebuilding_ = is_rebuilding; }
+  [[nodiscard]] Slices& slices() { return slices_; }
+  [[nodiscard]] state::GroupMachine& machine() { return *machine_; }
+  // Returns the timestamp that this replica, as the leader, gives to a new entry.
+  [[nodiscard]] Stamp leader_time(Instant now) {
+    context_.clock.establish();
+    return time_at(now);
+  }
+
+  // ---- views ------------------------------------------------------------------------------------
+  [[nodiscard]] const state::GroupMachine& machine() const { return *machine_; }
+  [[nodiscard]] Index applied() const { return applied_; }
+  [[nodiscard]] Stamp stamp() const { return stamp_; }
+  [[nodiscard]] Stamp time_at(Instant now) const {
+    return std::max(stamp_, time_.at(context_.clock.wall_at(now), now));
+  }
+  [[nodiscard]] state::Origin origin(Duration staleness = {}) const {
+    return {id_, applied_, staleness, context_.options.id};
+  }
+  // True if a committed entry or a snapshot cannot be decoded, usually because a newer release
+  // wrote it, or if an entry keeps crashing the node (crash_guard.h). The replica then applies
+  // nothing, serves nothing and does not lead. It still votes and stores the log, so the group
+  // keeps its majority.
+  [[nodiscard]] bool is_halted() const { return is_halted_; }
+  // True while a snapshot is being loaded into the state machine, which must not be read meanwhile.
+  [[nodiscard]] bool is_rebuilding() const { return is_rebuilding_; }
+  [[nodiscard]] bool is_whole() const { return !is_halted_ && !is_rebuilding_; }
+  [[nodiscard]] bool is_occupied() const { return slices_.is_paused(); }
+  [[nodiscard]] Instant occupied_since() const { return slices_.paused_since(); }
+  // Returns the position, within its log entry, of the command that is paused or is applied next.
+  [[nodiscard]] uint32_t next_command() const { return in_entry_; }
+  // True if the entry after applied() is partly applied.
+  [[nodiscard]] bool is_in_entry() const { return in_entry_ != 0; }
+  [[nodiscard]] bool is_between_entries() const { return !is_in_entry() && !is_occupied(); }
+  // Gives access to the state machine without any consistency guarantee, for the node's own
+  // statistics and estimates. It must not serve reads of clients. The result is empty if the
+  // machine is unusable, or if `must_rest` is set and a command is paused.
+  [[nodiscard]] state::LocalRead peek(state::ServiceId service, bool must_rest = true) const {
+    if (!is_whole() || (must_rest && is_occupied())) {
+      return {};
+    }
+    return {machine_->service(service), time_at(context_.clock.now()), origin()};
+  }
+
+ private:
+  const GroupId id_;
+  bool is_halted_ = false;
+  bool is_rebuilding_ = false;
+  uint32_t in_entry_ = 0;  // commands of the next entry that are applied already
+  Context& context_;
+  Index applied_;
+  Stamp stamp_;  // the newest applied timestamp; never decreases
+  GroupTime time_;
+  Duration replay_time_;
+  std::unique_ptr<state::GroupMachine> machine_;
+  Slices slices_;
+};
+
+}  // namespace quorate::node

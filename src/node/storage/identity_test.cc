@@ -1,0 +1,96 @@
+// SPDX-License-Identifier: Apache-2.0
+// Tests of the identity file: its encoding, and how corruption is handled.
+#include "node/storage/storage.h"
+
+#include <gtest/gtest.h>
+
+#include "base/codec.h"
+#include "base/crc.h"
+#include "programs/sim/world/disk.h"
+#include "programs/sim/world/world.h"
+#include "wal/faulty_disk_test.h"
+#include "wal/manual_loop_test.h"
+
+namespace quorate::node {
+namespace {
+
+const Identity kIdentity{77, NodeId(3), 12, 5, true, {GroupId(0), GroupId(700)}, 2};
+
+TEST(identity, survives_and_every_damaged_byte_is_noticed) {
+  const std::string bytes = encode(kIdentity);
+  ASSERT_TRUE(decode_identity(bytes).ok());
+  EXPECT_EQ(*decode_identity(bytes), kIdentity);
+  for (size_t i = 0; i < bytes.size() * 8; ++i) {
+    std::string bad = bytes;
+    bad[i / 8] = static_cast<char>(bad[i / 8] ^ (1 << (i % 8)));
+    EXPECT_FALSE(decode_identity(bad).ok()) << i;
+  }
+}
+
+TEST(identity, a_directory_of_an_earlier_build_is_refused_with_advice) {
+  std::string bytes;
+  Writer writer(bytes);
+  writer.u32(0x51524944);
+  writer.u8(1);
+  writer.u64(77);
+  writer.id(NodeId(3));
+  writer.varint(12);
+  writer.boolean(true);
+  writer.varint(0);
+  writer.u32(crc32c(bytes));
+  EXPECT_NE(decode_identity(bytes).status().message().find("make a backup"), std::string::npos);
+}
+
+TEST(identity, one_flipped_bit_at_a_time_is_mended_from_the_copy) {
+  sim::World world(5);
+  sim::DiskImage image(world);
+  sim::Disk disk(image, world.begin_life());
+  EXPECT_FALSE(load_identity(disk)->has_value()) << "a new directory";
+  ASSERT_TRUE(store_identity(disk, kIdentity).ok());
+  for (int i = 0; i < 50; ++i) {
+    ASSERT_NE(image.rot("identity"), "");
+    const Result<std::optional<Identity>> loaded = load_identity(disk);
+    ASSERT_TRUE(loaded.ok()) << loaded.status().to_string();
+    EXPECT_EQ(**loaded, kIdentity);
+  }
+}
+
+TEST(identity, damage_to_both_copies_is_told_and_not_taken_for_a_new_directory) {
+  sim::World world(6);
+  sim::DiskImage image(world);
+  sim::Disk disk(image, world.begin_life());
+  ASSERT_TRUE(store_identity(disk, kIdentity).ok());
+  for (int i = 0; i < 50; ++i) {
+    (void)image.rot("identity");
+  }
+  EXPECT_EQ(load_identity(disk).status().code(), Code::kCorrupted);
+}
+
+TEST(identity, a_bad_sector_under_either_copy_is_mended_from_the_other) {
+  wal::ManualLoop loop;
+  for (const char* const name : {"identity", "identity.copy"}) {
+    wal::FaultyDisk disk(loop);
+    ASSERT_TRUE(store_identity(disk, kIdentity).ok());
+    disk.node(name).bad_sectors.insert(0);
+    const Result<std::optional<Identity>> loaded = load_identity(disk);
+    ASSERT_TRUE(loaded.ok()) << name << ": " << loaded.status().to_string();
+    EXPECT_EQ(**loaded, kIdentity);
+    EXPECT_TRUE(disk.node(name).bad_sectors.empty()) << name << " was not written again";
+  }
+}
+
+// A later start may succeed, but the exit code for corruption would say that it cannot.
+TEST(identity, a_bad_sector_and_a_damaged_copy_are_reported_as_a_failure_of_the_disk) {
+  wal::ManualLoop loop;
+  for (const auto& [bad, damaged] :
+       {std::pair("identity", "identity.copy"), std::pair("identity.copy", "identity")}) {
+    wal::FaultyDisk disk(loop);
+    ASSERT_TRUE(store_identity(disk, kIdentity).ok());
+    disk.node(bad).bad_sectors.insert(0);
+    disk.flip(damaged, 9, 3);
+    EXPECT_EQ(load_identity(disk).status().code(), Code::kUnavailable) << bad;
+  }
+}
+
+}  // namespace
+}  // namespace quorate::node

@@ -1,0 +1,84 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "node/storage/log_retention.h"
+
+#include <algorithm>
+#include <utility>
+
+namespace quorate::node {
+
+void LogRetention::release(GroupId group, Index index, Term term) {
+  Retained& retained = groups_[group];
+  retained.points.push_back({index, term});
+  retained.bytes = wal_.bytes_through(group, index);
+  compact_unneeded(group);
+}
+
+std::vector<GroupId> LogRetention::set_readers(Readers readers, uint64_t bytes_max) {
+  readers_ = std::move(readers);
+  for (auto at = groups_.begin(); at != groups_.end();) {
+    compact_unneeded((at++)->first);  // advance first, because the call may erase this element
+  }
+  while (retained_bytes() > bytes_max) {
+    const auto by_bytes = [](const auto& each) { return each.second.bytes; };
+    const GroupId largest = std::ranges::max_element(groups_, {}, by_bytes)->first;
+    compact_oldest(largest);
+    compact_unneeded(largest);
+  }
+  return std::exchange(lost_, {});
+}
+
+// Returns true if a log reader (a backup or an archiver) still needs an entry up to `through`. A
+// reader whose next entry is already compacted is ignored, because it cannot continue past the gap.
+// Without this rule, an abandoned archiver would make the log grow to its limit again and again.
+bool LogRetention::is_needed(GroupId group, Index through) const {
+  if (!readers_.has_value()) {
+    return true;
+  }
+  const auto [begin, end] = readers_->equal_range(group);
+  return std::any_of(begin, end, [&](const auto& reader) {
+    return wal_.compacted(group) <= reader.second && reader.second < through;
+  });
+}
+
+// Compacts the log entries that no backup or archiver needs. There is one exception. To free an old
+// segment, the WAL copies the live entries out of it. If a read error prevents that, bytes_of()
+// returns UINT64_MAX. All retained entries are then compacted, even those that are still needed.
+void LogRetention::compact_unneeded(GroupId group) {
+  while (groups_.contains(group) && (wal_.bytes_of(group) == UINT64_MAX ||
+                                     !is_needed(group, groups_[group].points.front().index))) {
+    compact_oldest(group);
+  }
+}
+
+void LogRetention::compact_oldest(GroupId group) {
+  Retained& retained = groups_.at(group);
+  const Point point = retained.points.front();
+  if (readers_.has_value() && is_needed(group, point.index)) {
+    lost_.push_back(group);
+  }
+  wal_.compact(group, point.index, point.term);
+  retained.points.pop_front();
+  if (retained.points.empty()) {
+    groups_.erase(group);
+  } else {
+    retained.bytes = wal_.bytes_through(group, retained.points.back().index);
+  }
+}
+
+uint64_t LogRetention::retained_bytes() const {
+  uint64_t bytes = 0;
+  for (const auto& [group, retained] : groups_) {
+    bytes += retained.bytes;
+  }
+  return bytes;
+}
+
+uint64_t LogRetention::live_bytes_of(GroupId group) const {
+  const uint64_t bytes = wal_.bytes_of(group);
+  const auto found = groups_.find(group);
+  return found == groups_.end() || bytes == UINT64_MAX
+             ? bytes
+             : bytes - std::min(bytes, found->second.bytes);
+}
+
+}  // namespace quorate::node

@@ -1,0 +1,104 @@
+// SPDX-License-Identifier: Apache-2.0
+// Tests of spill files on a simulated disk: files are created and deleted, a restart discards them,
+// and corruption stops the process.
+#include "node/storage/spill_files.h"
+
+#include <gtest/gtest.h>
+
+#include <memory>
+#include <string>
+#include <utility>
+#include <vector>
+
+#include "programs/sim/world/disk.h"
+#include "programs/sim/world/world.h"
+#include "state/spill.h"
+
+namespace quorate::node {
+namespace {
+
+using state::Spill;
+using state::Spilled;
+
+class SpillFilesTest : public ::testing::Test {
+ protected:
+  void restart() {
+    spill.reset();
+    files.reset();
+    disk = std::make_unique<sim::Disk>(image, world.begin_life());
+    files = std::make_unique<SpillFiles>(*disk, 0);
+    spill = std::make_unique<Spill>();
+    spill->use(*files);
+    end = 0;
+  }
+  std::pair<Spilled, std::string> put(char letter) {
+    std::string bytes(Spill::kBlockBytes / 4, letter);
+    const Spilled item = spill->place(bytes, end);
+    spill->put(item, bytes);
+    return {item, std::move(bytes)};
+  }
+  void run() { world.run_until(world.now() + Duration::millis(10)); }
+  [[nodiscard]] size_t file_count() {
+    const Result<std::vector<std::string>> names = disk->list("spill");
+    return names.ok() ? names->size() : 0;
+  }
+
+  sim::World world{1};
+  sim::DiskImage image{world};
+  std::unique_ptr<sim::Disk> disk;
+  std::unique_ptr<SpillFiles> files;
+  std::unique_ptr<Spill> spill;
+  uint64_t end = 0;
+};
+
+TEST_F(SpillFilesTest, what_is_written_can_be_read_and_its_file_goes_with_the_last_item) {
+  restart();
+  EXPECT_EQ(file_count(), 0u) << "nothing is made before it is needed";
+  std::vector<std::pair<Spilled, std::string>> items;
+  for (char letter = 'a'; letter <= 'z'; ++letter) {
+    items.push_back(put(letter));
+    run();
+  }
+  EXPECT_EQ(file_count(), 1u);
+  EXPECT_GT(spill->file_bytes(), 20 * Spill::kBlockBytes / 4);
+  for (const auto& [item, bytes] : items) {
+    EXPECT_EQ(spill->read(item), bytes);
+  }
+  for (const auto& [item, bytes] : items) {
+    spill->remove(item);
+  }
+  EXPECT_EQ(file_count(), 0u);
+  EXPECT_EQ(files->budget().bytes + files->budget().in_files, 0u);
+}
+
+TEST_F(SpillFilesTest, a_process_removes_what_the_last_one_left) {
+  restart();
+  for (char letter = 'a'; letter <= 'z'; ++letter) {
+    (void)put(letter);
+    run();
+  }
+  files->end();
+  spill.reset();
+  EXPECT_EQ(file_count(), 1u);
+  image.process_exit();
+  restart();
+  EXPECT_EQ(file_count(), 0u);
+}
+
+TEST_F(SpillFilesTest, damage_is_reported_with_its_place) {
+  restart();
+  const std::pair<Spilled, std::string> first = put('a');
+  for (char letter = 'b'; letter <= 'z'; ++letter) {
+    (void)put(letter);
+    run();
+  }
+  const Result<std::unique_ptr<env::File>> file = disk->open("spill/1-0", env::OpenMode::kWrite);
+  ASSERT_TRUE(file.ok());
+  ASSERT_TRUE((*file)->write_now(100, "!").ok());
+  EXPECT_TRUE(files->damage().ok());
+  EXPECT_TRUE(spill->read(first.first).empty());
+  EXPECT_EQ(files->damage().code(), Code::kCorrupted);
+}
+
+}  // namespace
+}  // namespace quorate::node

@@ -1,0 +1,361 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "node/storage/storage.h"
+
+#include <algorithm>
+#include <memory>
+#include <string>
+
+#include "base/codec.h"
+#include "base/crc.h"
+#include "base/limits.h"
+#include "wal/persistent_read.h"
+
+namespace quorate::node {
+namespace {
+
+struct Copy {
+  const char* name;
+  const char* name_new;
+};
+
+// The two copies of the identity file, in the order in which they are written. So the first
+// readable copy is the newest.
+constexpr Copy kCopies[] = {{"identity", "identity.new"}, {"identity.copy", "identity.copy.new"}};
+constexpr uint32_t kMagic = 0x51524944;  // "DIRQ"
+constexpr uint8_t kIdentityVersion = 13;
+constexpr size_t kBytesMax = 256 + 5 * (size_t{limits::kGroupsMax} + 1);
+constexpr const char* kProgramName = "version";
+constexpr size_t kProgramBytesMax = 100;
+
+}  // namespace
+
+std::string encode(const Identity& identity) {
+  std::string bytes;
+  Writer writer(bytes);
+  writer.u32(kMagic);
+  writer.u8(kIdentityVersion);
+  writer.u64(identity.cluster_id);
+  writer.id(identity.node);
+  writer.varint(identity.groups);
+  writer.varint(identity.partitions);
+  writer.boolean(identity.established);
+  writer.varint(identity.suspects.size());
+  for (const GroupId id : identity.suspects) {
+    writer.id(id);
+  }
+  if (identity.level != 0) {
+    writer.u8(identity.level);
+  }
+  writer.u32(crc32c(bytes));
+  return bytes;
+}
+
+Result<Identity> decode_identity(std::string_view bytes) {
+  const Status damaged(Code::kCorrupted, "the identity file of the data directory is damaged");
+  if (bytes.size() < 4) {
+    return damaged;
+  }
+  const std::string_view body = bytes.substr(0, bytes.size() - 4);
+  if (Reader(bytes.substr(body.size())).u32() != crc32c(body)) {
+    return damaged;
+  }
+  Reader reader(body);
+  if (reader.u32() != kMagic) {
+    return damaged;
+  }
+  const uint8_t version = reader.u8();
+  if (version == 0 || version > kIdentityVersion) {
+    return Status(Code::kCorrupted, "the data directory was written by a newer version");
+  }
+  if (version < kIdentityVersion) {
+    return Status(
+        Code::kCorrupted,
+        "the data directory was written by an earlier build, in a log format that is no longer "
+        "supported; make a backup with that build, and restore it into a new cluster");
+  }
+  Identity identity;
+  identity.cluster_id = reader.u64();
+  identity.node = reader.id<NodeId>();
+  identity.groups = static_cast<uint32_t>(reader.varint());
+  identity.partitions = static_cast<uint32_t>(reader.varint());
+  identity.established = reader.boolean();
+  for (uint64_t left = reader.count(1); left > 0; --left) {
+    identity.suspects.push_back(reader.id<GroupId>());
+  }
+  identity.level = reader.left() > 0 ? reader.u8() : 0;
+  if (!reader.done()) {
+    return damaged;
+  }
+  return identity;
+}
+
+namespace {
+
+// Returns the raw bytes of one copy of the identity file, or nothing if that copy does not exist.
+Result<std::optional<std::string>> read_copy(env::Disk& disk, const Copy& copy) {
+  const Result<std::vector<std::string>> names = disk.list("");
+  RETURN_IF_ERROR(names);
+  if (std::find(names->begin(), names->end(), copy.name) == names->end()) {
+    return std::optional<std::string>();
+  }
+  Result<std::unique_ptr<env::File>> file = disk.open(copy.name, env::OpenMode::kRead);
+  RETURN_IF_ERROR(file);
+  const Result<uint64_t> size = (*file)->size();
+  RETURN_IF_ERROR(size);
+  std::string bytes(std::min<uint64_t>(*size, kBytesMax), '\0');
+  const Result<size_t> read = (*file)->read(0, bytes);
+  RETURN_IF_ERROR(read);
+  bytes.resize(*read);
+  return std::optional<std::string>(std::move(bytes));
+}
+
+// Replaces the file atomically: write and sync a temporary file, rename it, sync the directory.
+Status write_copy(env::Disk& disk, const Copy& copy, const std::string& bytes) {
+  {
+    Result<std::unique_ptr<env::File>> file = disk.open(copy.name_new, env::OpenMode::kCreate);
+    RETURN_IF_ERROR(file);
+    RETURN_IF_ERROR((*file)->truncate(0));
+    RETURN_IF_ERROR((*file)->write_now(0, bytes));
+    RETURN_IF_ERROR((*file)->sync_now());
+  }
+  RETURN_IF_ERROR(disk.rename(copy.name_new, copy.name));
+  return disk.sync_directory("");
+}
+
+}  // namespace
+
+Result<std::optional<Identity>> load_identity(env::Disk& disk) {
+  Status damage;
+  std::string good;
+  bool stale = false;  // a copy is missing, damaged, or older than the first good one
+  for (const Copy& copy : kCopies) {
+    auto bytes = wal::read_persistently([&] { return read_copy(disk, copy); });
+    if (!bytes.ok()) {
+      damage = bytes.status();
+      stale = true;
+      continue;
+    }
+    if (!bytes->has_value()) {
+      stale = true;
+      continue;
+    }
+    const Result<Identity> decoded = decode_identity(**bytes);
+    if (!decoded.ok()) {
+      // If reading the other copy has already failed, keep that error. It may be a transient I/O
+      // error, which is more useful to report than the corruption of this copy.
+      damage = damage.ok() ? decoded.status() : damage;
+      stale = true;
+    } else if (good.empty()) {
+      good = std::move(**bytes);
+    } else {
+      stale = stale || good != **bytes;
+    }
+  }
+  if (good.empty()) {
+    return damage.ok() ? std::optional<Identity>() : Result<std::optional<Identity>>(damage);
+  }
+  const Result<Identity> identity = decode_identity(good);
+  RETURN_IF_ERROR(identity);
+  if (stale) {
+    RETURN_IF_ERROR(store_identity(disk, *identity));
+  }
+  return std::optional<Identity>(*identity);
+}
+
+Status store_identity(env::Disk& disk, const Identity& identity) {
+  const std::string bytes = encode(identity);
+  for (const Copy& copy : kCopies) {
+    RETURN_IF_ERROR(write_copy(disk, copy, bytes));
+  }
+  return Status::success();
+}
+
+std::string load_program(env::Disk& disk) {
+  const Result<std::unique_ptr<env::File>> file = disk.open(kProgramName, env::OpenMode::kRead);
+  std::string text(kProgramBytesMax, '\0');
+  const Result<size_t> read = file.ok() ? (*file)->read(0, text) : Result<size_t>(0);
+  text.resize(read.ok() ? *read : 0);
+  return text.substr(0, text.find('\n'));  // the rest may be left over from a longer text
+}
+
+void store_program(env::Disk& disk, const std::string& program) {
+  if (program.empty() || program == load_program(disk)) {
+    return;
+  }
+  const Result<std::unique_ptr<env::File>> file = disk.open(kProgramName, env::OpenMode::kCreate);
+  if (file.ok()) {
+    (void)(*file)->write_now(0, program + "\n");
+  }
+}
+
+namespace {
+
+constexpr const char* kName = "clock";
+constexpr uint32_t kClockMagic = 0x51434c4b;  // "KLCQ"
+constexpr size_t kClockBytes = 24;
+constexpr Duration kWorthWriting = Duration::millis(100);
+
+std::string encode_clock(uint64_t boot, Duration offset) {
+  std::string bytes;
+  Writer writer(bytes);
+  writer.u32(kClockMagic);
+  writer.u64(boot);
+  writer.u64(static_cast<uint64_t>(offset.nanos()));
+  writer.u32(crc32c(bytes));
+  return bytes;
+}
+
+}  // namespace
+
+Status Storage::open_identity() {
+  const Options& options = context_.options;
+  Result<std::optional<Identity>> loaded = load_identity(disk_);
+  RETURN_IF_ERROR(loaded);
+  if (loaded->has_value()) {
+    identity_ = **loaded;
+  } else {
+    const uint32_t partitions = options.partitions > 0 ? options.partitions : options.groups;
+    RETURN_IF_ERROR(
+        change({options.cluster_id, options.id, options.groups, partitions, false, {}}));
+  }
+  if (identity_.node != options.id) {
+    return Status(Code::kInvalidArgument,
+                  "the data directory belongs to node " + std::to_string(identity_.node.value()) +
+                      ", not to node " + std::to_string(options.id.value()));
+  }
+  if (const std::optional<Duration> kept = clock_file_.load()) {
+    context_.clock.go_on(*kept);
+  }
+  return Status::success();
+}
+
+// The snapshots are opened first. The recovery of a damaged log depends on the group's membership,
+// which may be stored only in a snapshot.
+Result<wal::Wal::Opened> Storage::open_log(env::Clock& clock, const wal::Options& options) {
+  Result<std::unique_ptr<wal::SnapshotStore>> store =
+      wal::SnapshotStore::open(disk_, context_.options.snapshot_directory);
+  RETURN_IF_ERROR(store);
+  snapshots_ = std::move(*store);
+  Result<wal::Wal::Opened> opened = wal::Wal::open(disk_, clock, context_.timer, options);
+  RETURN_IF_ERROR(opened);
+  wal_ = std::move(opened->wal);
+  retention_ = std::make_unique<LogRetention>(*wal_, context_.options.awaits_log_readers);
+  notes_ = std::move(opened->notes);
+  notes_.insert(notes_.end(), snapshots_->notes().begin(), snapshots_->notes().end());
+  context_.counters.start_damages = opened->damages + snapshots_->notes().size();
+  if (identity_.established && opened->groups.empty()) {
+    ++context_.counters.start_damages;
+    note("the data directory belongs to a cluster, but its log is gone");
+  }
+  return opened;
+}
+
+Status Storage::change(Identity changed) {
+  if (changed != identity_) {
+    RETURN_IF_ERROR(store_identity(disk_, changed));
+    identity_ = std::move(changed);
+  }
+  return Status::success();
+}
+
+Status Storage::set_size(uint32_t groups, uint32_t partitions) {
+  Identity changed = identity_;
+  changed.groups = groups;
+  changed.partitions = partitions;
+  return change(std::move(changed));
+}
+
+Status Storage::set_level(uint8_t level) {
+  Identity changed = identity_;
+  changed.level = level;
+  return change(std::move(changed));
+}
+
+Status Storage::set_suspects(std::span<const GroupId> ids, bool suspect) {
+  Identity changed = identity_;
+  for (const GroupId id : ids) {
+    const auto at = std::lower_bound(changed.suspects.begin(), changed.suspects.end(), id);
+    const bool known = at != changed.suspects.end() && *at == id;
+    if (suspect && !known) {
+      changed.suspects.insert(at, id);
+    } else if (!suspect && known) {
+      changed.suspects.erase(at);
+    }
+  }
+  return change(std::move(changed));
+}
+
+Status Storage::establish() {
+  identity_.established = true;
+  return store_identity(disk_, identity_);
+}
+
+void Storage::save_time() {
+  if (const std::optional<Duration> kept = context_.clock.kept()) {
+    clock_file_.save(*kept);
+  }
+}
+
+void Storage::fail(const Status& status) {
+  ASSERT(!status.ok());
+  if (failure_.ok()) {
+    failure_ = status;
+  }
+}
+
+// ---- ClockFile ----------------------------------------------------------------------------------
+
+std::optional<Duration> ClockFile::load() {
+  const Result<std::unique_ptr<env::File>> file = disk_.open(kName, env::OpenMode::kRead);
+  std::string bytes(kClockBytes, '\0');
+  if (boot_ == 0 || !file.ok() || !(*file)->read(0, bytes).ok()) {
+    return std::nullopt;
+  }
+  Reader reader(bytes);
+  reader.u32();
+  const uint64_t boot = reader.u64();
+  const Duration offset = Duration::nanos(static_cast<int64_t>(reader.u64()));
+  if (boot != boot_ || bytes != encode_clock(boot, offset)) {
+    return std::nullopt;
+  }
+  saved_ = offset;
+  return saved_;
+}
+
+void ClockFile::save(Duration offset) {
+  const Duration moved = saved_.has_value() ? offset - *saved_ : kWorthWriting;
+  if (boot_ == 0 || (moved < kWorthWriting && moved > Duration() - kWorthWriting)) {
+    return;
+  }
+  saved_ = offset;
+  const Result<std::unique_ptr<env::File>> file = disk_.open(kName, env::OpenMode::kCreate);
+  if (file.ok()) {
+    (void)(*file)->write_now(0, encode_clock(boot_, offset));
+  }
+}
+
+// ---- SnapshotBacklog ----------------------------------------------------------------------------
+
+void SnapshotBacklog::set_behind(GroupId group, bool is_behind) {
+  if (is_behind) {
+    behind_.insert(group);
+  } else {
+    behind_.erase(group);
+  }
+}
+
+void SnapshotBacklog::on_snapshot_written(uint64_t bytes, Instant now) {
+  written_at_ = now;
+  written_bytes_ += bytes;
+  const int64_t micros = std::max<int64_t>((now - begun_at_).micros(), 1);
+  bytes_per_second_ = written_bytes_ * 1'000'000 / static_cast<uint64_t>(micros);
+}
+
+uint64_t SnapshotBacklog::write_rate_max(Instant now) const {
+  if (behind_.empty() || now - written_at_ >= kStalledAfter) {
+    return 0;
+  }
+  return bytes_per_second_ / (2 * behind_.size());
+}
+
+}  // namespace quorate::node
