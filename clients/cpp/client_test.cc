@@ -119,7 +119,7 @@ FakeNode::Answer in_order(std::vector<std::string> answers) {
   };
 }
 
-TEST(wire_client, an_answer_that_got_lost_is_asked_for_again_with_the_same_id_and_its_age) {
+TEST(wire_client, a_request_whose_response_was_lost_is_retried_with_the_same_id_and_its_age) {
   FakeNode node([count = 0](const auto&) mutable {
     std::this_thread::sleep_for(std::chrono::milliseconds(20));
     return ++count < 3 ? "" : ":5\r\n";
@@ -141,7 +141,7 @@ TEST(wire_client, an_answer_that_got_lost_is_asked_for_again_with_the_same_id_an
   EXPECT_NE(node.heard().back()[1], heard[0][1]) << "another call has another id";
 }
 
-TEST(wire_client, a_fence_stands_before_the_id_and_its_refusal_has_its_code) {
+TEST(wire_client, a_fence_is_sent_before_the_request_id_and_a_fenced_write_fails_its_precondition) {
   FakeNode node(in_order({"+OK\r\n", "-PRECONDITION fenced off: ...\r\n"}));
   const auto client = client_of(node);
   SetOptions options;
@@ -156,28 +156,28 @@ TEST(wire_client, a_fence_stands_before_the_id_and_its_refusal_has_its_code) {
   EXPECT_EQ(heard[1][7], "DEL");
 }
 
-TEST(wire_client, what_a_node_cannot_do_for_now_is_tried_again) {
+TEST(wire_client, a_request_is_retried_after_a_temporary_error) {
   FakeNode node(in_order({"-CLUSTERDOWN no leader\r\n", "-UNKNOWN who knows\r\n", "+OK\r\n"}));
   const auto client = client_of(node);
   const Result<bool> set = client->set("k", "v").wait();
   EXPECT_TRUE(set.ok() && *set) << set.status().to_string();
 }
 
-TEST(wire_client, a_refusal_is_the_answer) {
+TEST(wire_client, a_command_error_is_returned_without_a_retry) {
   FakeNode node(in_order({"-WRONGTYPE no\r\n"}));
   const auto client = client_of(node);
   EXPECT_EQ(client->increment("n").wait().status().reason(), Reason::kWrongType);
   EXPECT_EQ(node.heard().size(), 1u);
 }
 
-TEST(wire_client, when_time_is_over_a_write_that_was_sent_is_unknown_and_a_read_is_not) {
+TEST(wire_client, a_timeout_is_an_unknown_outcome_for_a_sent_write_but_not_for_a_read) {
   FakeNode node(in_order({""}));
   const auto client = client_of(node, {.timeout = Duration::seconds(1)});
   EXPECT_EQ(client->set("k", "v").wait().status().code(), Code::kUnknownOutcome);
   EXPECT_EQ(client->get("k").wait().status().code(), Code::kUnavailable);
 }
 
-TEST(wire_client, what_was_unknown_once_stays_so_though_later_tries_did_nothing) {
+TEST(wire_client, an_outcome_stays_unknown_even_if_later_retries_are_refused) {
   FakeNode node(in_order({"", "-CLUSTERDOWN no leader\r\n"}));
   const auto client = client_of(node, {.timeout = Duration::seconds(1)});
   EXPECT_EQ(client->set("k", "v").wait().status().code(), Code::kUnknownOutcome);
@@ -197,7 +197,7 @@ TEST(wire_client, a_refused_write_is_not_retried_just_before_its_deadline) {
   EXPECT_LE(node.heard().size(), 6u);
 }
 
-TEST(wire_client, nobody_there_is_unavailable_also_for_a_write) {
+TEST(wire_client, a_write_fails_as_unavailable_if_no_node_is_reachable) {
   std::string address;
   {
     const FakeNode gone(in_order({""}));
@@ -215,7 +215,7 @@ TEST(wire_client, a_command_of_unknown_effect_is_not_sent_twice) {
   EXPECT_EQ(node.heard().size(), 1u);
 }
 
-TEST(wire_client, a_node_that_falls_silent_is_left_for_another) {
+TEST(wire_client, the_client_fails_over_from_an_unresponsive_node) {
   FakeNode silent([](const auto&) {
     std::this_thread::sleep_for(std::chrono::milliseconds(700));
     return "+LATE\r\n";
@@ -231,26 +231,26 @@ TEST(wire_client, a_node_that_falls_silent_is_left_for_another) {
   }
 }
 
-TEST(wire_client, who_is_not_let_in_hears_so_at_once) {
+TEST(wire_client, an_authentication_failure_is_reported_immediately) {
   FakeNode node(in_order({"-WRONGPASS no\r\n"}));
   const auto client = client_of(node, {.user = "ann", .password = "wrong"});
   EXPECT_EQ(client->get("k").wait().status().code(), Code::kUnauthenticated);
 }
 
-TEST(wire_client, what_is_no_redis_is_no_answer) {
+TEST(wire_client, a_server_that_does_not_speak_resp_counts_as_unavailable) {
   FakeNode node(in_order({"HTTP/1.1 400 Bad Request\r\n"}));
   const auto client = client_of(node, {.timeout = Duration::millis(200)});
   EXPECT_EQ(client->get("k").wait().status().code(), Code::kUnavailable);
 }
 
-TEST(wire_client, options_that_can_never_work_are_refused) {
+TEST(wire_client, invalid_options_are_refused) {
   EXPECT_EQ(Client::connect({.nodes = {}}).status().code(), Code::kInvalidArgument);
   EXPECT_EQ(Client::connect({.nodes = {"nowhere"}}).status().code(), Code::kInvalidArgument);
   EXPECT_EQ(Client::connect({.tls = true, .tls_authority = "/none"}).status().code(),
             Code::kInvalidArgument);
 }
 
-TEST(wire_client, whoever_waits_when_it_is_closed_hears_of_it) {
+TEST(wire_client, closing_the_client_fails_its_pending_calls) {
   std::promise<void> over;
   FakeNode node([waited = over.get_future().share()](const auto&) {
     waited.wait();
@@ -289,7 +289,7 @@ TEST(wire_client, coroutines_wait_for_calls_and_for_each_other) {
 
 // ---- real nodes -----------------------------------------------------------------------------
 
-TEST_F(ClusterTest, wire_client_says_and_hears_what_was_meant) {
+TEST_F(ClusterTest, the_client_encodes_commands_and_decodes_their_replies) {
   const auto client = Client::connect({.nodes = {nodes_[1]}}).value();
   EXPECT_TRUE(*client->set("k", "v", {.if_absent = true}).wait());
   EXPECT_FALSE(*client->set("k", "other", {.if_absent = true}).wait());
@@ -319,7 +319,7 @@ TEST_F(ClusterTest, wire_client_says_and_hears_what_was_meant) {
   EXPECT_EQ(**client->get("many999").wait(), "999");
 }
 
-TEST_F(ClusterTest, wire_client_counts_each_call_once_while_nodes_come_and_go) {
+TEST_F(ClusterTest, each_call_is_applied_once_while_nodes_restart) {
   const auto client = Client::connect({.nodes = nodes_, .timeout = Duration::seconds(30)}).value();
   std::atomic<bool> enough = false;
   std::atomic<int64_t> counted = 0;

@@ -203,12 +203,12 @@ void LeaderIsKilled::exclude_each_other(const Open& open, const std::string& sta
   EXPECT_EQ(left, right);
 }
 
-TEST_F(LeaderIsKilled, readers_and_writers_exclude_each_other_still) {
+TEST_F(LeaderIsKilled, readers_and_writers_still_exclude_each_other) {
   exclude_each_other([this] { return LockSession::connect(cluster_, {}); }, "/v1/locks:stats");
 }
 
 // A session discovers the addresses of the other nodes, but only after its first second.
-TEST_F(LeaderIsKilled, a_session_goes_on_at_a_node_that_it_was_not_given) {
+TEST_F(LeaderIsKilled, a_session_fails_over_to_a_node_that_is_not_a_seed) {
   ClientOptions given = cluster_;
   given.nodes.resize(1);
   const auto session = LockSession::connect(given, {.lease = Duration::seconds(60)});
@@ -220,13 +220,13 @@ TEST_F(LeaderIsKilled, a_session_goes_on_at_a_node_that_it_was_not_given) {
   EXPECT_TRUE(held.ok()) << held.status().to_string();
 }
 
-TEST_F(LeaderOfOthersIsKilled, locks_of_this_process_go_round_still) {
+TEST_F(LeaderOfOthersIsKilled, embedded_sessions_still_exclude_each_other) {
   const uint32_t domain = domain_led_elsewhere();
   exclude_each_other([&] { return LockSession::open(*database_, {.domain = domain}); },
                      stats_of(domain));
 }
 
-TEST_F(LeaderOfOthersIsKilled, what_this_process_gave_back_meanwhile_is_nobody_s) {
+TEST_F(LeaderOfOthersIsKilled, a_lock_released_during_the_outage_is_free_afterwards) {
   const uint32_t domain = domain_led_elsewhere();
   const auto a = LockSession::open(*database_, {.lease = Duration::seconds(60), .domain = domain});
   const auto b = LockSession::open(*database_, {.lease = Duration::seconds(60), .domain = domain});
@@ -241,7 +241,7 @@ TEST_F(LeaderOfOthersIsKilled, what_this_process_gave_back_meanwhile_is_nobody_s
   EXPECT_FALSE((*a)->lost());
 }
 
-TEST_F(LeaderIsKilled, a_barrier_counts_each_once_still) {
+TEST_F(LeaderIsKilled, a_barrier_still_counts_each_participant_once) {
   constexpr uint32_t kParties = 3;
   constexpr uint32_t kRounds = 60;
   std::atomic<uint32_t> come = 0;

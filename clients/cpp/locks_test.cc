@@ -68,7 +68,7 @@ class RemoteLocks : public ::testing::Test {
   ClientOptions cluster_;
 };
 
-TEST_F(RemoteLocks, what_is_held_is_given_back_when_it_goes) {
+TEST_F(RemoteLocks, a_lock_is_released_when_its_guard_is_destroyed) {
   const auto a = session();
   const auto b = session();
   uint64_t token = 0;
@@ -89,7 +89,7 @@ TEST_F(RemoteLocks, what_is_held_is_given_back_when_it_goes) {
   EXPECT_TRUE(held->lost());
 }
 
-TEST_F(RemoteLocks, who_waits_is_granted_by_the_release) {
+TEST_F(RemoteLocks, a_release_grants_the_lock_to_the_waiter) {
   const auto a = session();
   Result<Held> held = a->acquire("x");
   ASSERT_TRUE(held.ok());
@@ -107,7 +107,7 @@ TEST_F(RemoteLocks, who_waits_is_granted_by_the_release) {
   EXPECT_GT(token, mine);
 }
 
-TEST_F(RemoteLocks, recipes_exclude_and_share) {
+TEST_F(RemoteLocks, lock_recipes_provide_exclusive_and_shared_access) {
   const auto a = session();
   const auto b = session();
   ReadWriteLock one(*a, "rw");
@@ -137,7 +137,7 @@ TEST_F(RemoteLocks, recipes_exclude_and_share) {
   EXPECT_TRUE(b->acquire("m3", kNow).ok());
 }
 
-TEST_F(RemoteLocks, what_is_held_has_the_token_of_its_upgrade) {
+TEST_F(RemoteLocks, an_upgrade_updates_the_token_of_the_held_lock) {
   const auto a = session();
   const Result<Held> outer = a->acquire("x", {.shared = true});
   const Result<Held> other = a->acquire("y", {.shared = true});
@@ -152,7 +152,7 @@ TEST_F(RemoteLocks, what_is_held_has_the_token_of_its_upgrade) {
   EXPECT_EQ(other->token(), before);
 }
 
-TEST_F(RemoteLocks, who_lost_a_lock_to_a_break_is_told_and_keeps_the_rest) {
+TEST_F(RemoteLocks, the_owner_of_a_force_released_lock_is_notified_and_keeps_its_other_locks) {
   std::atomic<int> told = 0;
   const auto a = session({.lease = Duration::seconds(6), .on_lost = [&told] { ++told; }});
   const Result<Held> one = a->acquire("one");
@@ -183,7 +183,7 @@ TEST_F(RemoteLocks, who_lost_a_lock_to_a_break_is_told_and_keeps_the_rest) {
   EXPECT_FALSE(again->lost() || a->lost());
 }
 
-TEST_F(RemoteLocks, what_is_entered_with_others_keeps_its_own_token) {
+TEST_F(RemoteLocks, a_lock_keeps_its_token_when_it_is_reentered_together_with_other_locks) {
   const auto a = session();
   const Result<Held> outer = a->acquire("one");
   const Result<Held> other = a->acquire("two");
@@ -193,7 +193,7 @@ TEST_F(RemoteLocks, what_is_entered_with_others_keeps_its_own_token) {
   EXPECT_EQ(several->token(), outer->token());
 }
 
-TEST_F(RemoteLocks, what_others_hold_is_seen_and_can_be_taken_away) {
+TEST_F(RemoteLocks, locks_of_other_owners_can_be_inspected_and_force_released) {
   const auto a = session();
   const auto b = session();
   Result<Held> many = b->acquire_many({.exclusive = {"team/x"}, .shared = {"team/y"}});
@@ -245,7 +245,7 @@ TEST_F(RemoteLocks, a_leader_resigns_and_the_next_one_has_a_greater_term) {
   EXPECT_GT(*two.campaign(), term);
 }
 
-TEST_F(RemoteLocks, a_barrier_lets_nobody_go_on_before_all_have_come) {
+TEST_F(RemoteLocks, a_barrier_blocks_until_all_participants_have_arrived) {
   constexpr uint32_t kParties = 3;
   const auto client =
       Client::connect({.nodes = {"127.0.0.1:" + std::to_string(database_->resp_port())}}).value();
@@ -295,7 +295,7 @@ TEST_F(RemoteLocks, a_late_write_is_refused_by_its_fence) {
             Code::kPreconditionFailed);
 }
 
-TEST_F(RemoteLocks, names_and_owners_are_any_bytes_and_domains_are_apart) {
+TEST_F(RemoteLocks, names_and_owners_are_binary_safe_and_domains_are_isolated) {
   const std::string odd("a/b\0?\xff ", 7);
   const auto a = session({.owner = odd});
   const auto b = session({.owner = odd, .domain = 7});
@@ -307,7 +307,7 @@ TEST_F(RemoteLocks, names_and_owners_are_any_bytes_and_domains_are_apart) {
   EXPECT_TRUE(many.ok()) << many.status().to_string();
 }
 
-TEST_F(RemoteLocks, a_name_that_somebody_goes_by_is_not_taken_twice_but_on_purpose) {
+TEST_F(RemoteLocks, an_owner_name_that_is_in_use_is_refused_unless_the_session_joins_it) {
   const auto a = session({.owner = "worker", .lease = Duration::seconds(30)});
   EXPECT_EQ(LockSession::connect(cluster_, {.owner = "worker"}).status().code(),
             Code::kAlreadyExists);
@@ -324,7 +324,7 @@ TEST_F(RemoteLocks, a_name_that_somebody_goes_by_is_not_taken_twice_but_on_purpo
   EXPECT_FALSE(held->lost());
 }
 
-TEST_F(RemoteLocks, what_nobody_took_back_is_given_back_once_somebody_answers) {
+TEST_F(RemoteLocks, a_failed_release_is_retried_when_the_cluster_is_reachable_again) {
   cluster_.timeout = Duration::millis(500);
   const auto a = session({.lease = Duration::seconds(600)});
   Result<Held> held = a->acquire("x");
@@ -337,7 +337,7 @@ TEST_F(RemoteLocks, what_nobody_took_back_is_given_back_once_somebody_answers) {
   EXPECT_FALSE(a->lost());
 }
 
-TEST_F(RemoteLocks, who_waits_hears_that_its_lease_is_over_while_nobody_answers) {
+TEST_F(RemoteLocks, a_waiter_learns_that_its_lease_expired_while_the_cluster_is_unreachable) {
   cluster_.timeout = Duration::millis(500);
   const auto a = session();
   const auto b = session({.lease = Duration::seconds(2)});
@@ -351,7 +351,7 @@ TEST_F(RemoteLocks, who_waits_hears_that_its_lease_is_over_while_nobody_answers)
   end.join();
 }
 
-TEST_F(RemoteLocks, who_waits_does_not_wait_for_a_machine_that_takes_no_connection) {
+TEST_F(RemoteLocks, a_waiter_is_not_blocked_by_a_host_that_accepts_no_connections) {
   const int full = socket(AF_INET, SOCK_STREAM, 0);
   sockaddr_in address = {};
   address.sin_family = AF_INET;
@@ -409,7 +409,7 @@ TEST_F(RemoteLocks, a_long_wait_keeps_its_place_while_its_node_lives) {
   second.join();
 }
 
-TEST_F(RemoteLocks, who_slept_through_its_lease_has_lost_its_locks) {
+TEST_F(RemoteLocks, a_client_that_is_suspended_for_longer_than_its_lease_loses_its_locks) {
   const auto a = session({.lease = Duration::seconds(600)});
   const Result<Held> held = a->acquire("x");
   ASSERT_TRUE(held.ok());
@@ -418,7 +418,7 @@ TEST_F(RemoteLocks, who_slept_through_its_lease_has_lost_its_locks) {
   EXPECT_TRUE(held->lost());
 }
 
-TEST_F(RemoteLocks, a_session_lives_beyond_its_lease_and_ends_when_nobody_can_be_reached) {
+TEST_F(RemoteLocks, a_session_renews_its_lease_and_expires_when_no_node_is_reachable) {
   std::atomic<int> told = 0;
   cluster_.timeout = Duration::millis(500);
   const auto a = session({.lease = Duration::seconds(4), .on_lost = [&] { ++told; }});

@@ -13,7 +13,7 @@ namespace {
 
 using Clock = std::chrono::steady_clock;
 
-TEST_F(ClusterTest, queue_client_says_and_hears_what_was_meant) {
+TEST_F(ClusterTest, the_queue_client_encodes_commands_and_decodes_their_replies) {
   const auto client = Client::connect({.nodes = {nodes_[1]}}).value();
   Queue jobs(*client, "jobs");
   const QueueHeaders headers = {{"type", "image"}, {"size", std::string("\0\xff", 2)}};
@@ -47,7 +47,7 @@ TEST_F(ClusterTest, queue_client_says_and_hears_what_was_meant) {
   EXPECT_TRUE(jobs.receive().wait().value().empty());
 }
 
-TEST_F(ClusterTest, queue_client_waits_for_a_message_and_holds_no_other_call_up) {
+TEST_F(ClusterTest, a_blocking_consume_does_not_block_other_calls_of_the_client) {
   const auto client = Client::connect({.nodes = nodes_}).value();
   Queue jobs(*client, "jobs");
   const auto begun = Clock::now();
@@ -91,7 +91,7 @@ TEST_F(ClusterTest, queue_client_splits_a_queue_and_sees_its_partitions) {
 }
 
 // Once a client has used a fence with a larger token, requests of earlier holders are rejected.
-TEST_F(ClusterTest, queue_client_is_fenced_off) {
+TEST_F(ClusterTest, a_queue_call_with_a_stale_fencing_token_is_refused) {
   const auto client = Client::connect({.nodes = nodes_}).value();
   Queue jobs(*client, "jobs");
   const Fence older{"worker", 7};
@@ -104,7 +104,7 @@ TEST_F(ClusterTest, queue_client_is_fenced_off) {
   EXPECT_EQ(jobs.receive({.fence = &older}).wait().status().code(), Code::kPreconditionFailed);
 }
 
-TEST_F(ClusterTest, queue_client_loses_nothing_while_nodes_come_and_go) {
+TEST_F(ClusterTest, the_queue_client_loses_no_message_while_nodes_restart) {
   const auto client = Client::connect({.nodes = nodes_, .timeout = Duration::seconds(30)}).value();
   Queue jobs(*client, "jobs");
   constexpr uint64_t kMessages = 2'000;

@@ -55,7 +55,7 @@ std::string parse(std::string_view bytes, size_t piece) {
   return shown + (held.empty() ? "" : "+" + std::to_string(held.size()));
 }
 
-TEST(wire_reply, every_kind_is_read_whole_or_byte_by_byte) {
+TEST(wire_reply, every_reply_type_is_parsed_whole_or_byte_by_byte) {
   const struct {
     std::string_view bytes;
     std::string_view shown;
@@ -84,7 +84,7 @@ TEST(wire_reply, every_kind_is_read_whole_or_byte_by_byte) {
   }
 }
 
-TEST(wire_reply, what_is_no_reply_is_broken_and_takes_no_memory) {
+TEST(wire_reply, a_malformed_reply_is_an_error_and_allocates_no_memory) {
   const std::string deep = [] {
     std::string text;
     for (int i = 0; i < 20; ++i) {
@@ -109,7 +109,7 @@ TEST(wire_reply, what_is_no_reply_is_broken_and_takes_no_memory) {
   }
 }
 
-TEST(wire_reply, a_command_is_an_array_of_its_words) {
+TEST(wire_reply, a_command_is_encoded_as_an_array_of_its_arguments) {
   std::string out;
   append_command({"SET", "", "a\r\n"}, out);
   EXPECT_EQ(out, "*3\r\n$3\r\nSET\r\n$0\r\n\r\n$3\r\na\r\n\r\n");

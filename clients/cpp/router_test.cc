@@ -46,14 +46,14 @@ TEST(wire_router, a_call_goes_to_the_node_that_leads_its_slot) {
   EXPECT_EQ(router.nodes().size(), 3u);
 }
 
-TEST(wire_router, what_is_tried_again_or_has_no_key_goes_to_one_after_the_other) {
+TEST(wire_router, retries_and_calls_without_a_key_go_to_the_nodes_round_robin) {
   Router router(kSeeds);
   ASSERT_TRUE(router.learn(array({range(0, 16383, "b", 2)})));
   EXPECT_NE(router.pick(5, 1), router.pick(5, 2));
   EXPECT_NE(router.pick(-1, 0), router.pick(-1, 0));
 }
 
-TEST(wire_router, one_that_stays_tries_all_seeds_before_each_other_node) {
+TEST(wire_router, a_sticky_router_tries_all_seeds_before_each_discovered_node) {
   Router router(kSeeds, true);
   Reply line = range(0, 16383, "c", 3);
   line.items.push_back(array({text("d"), integer(4)}));  // a node that leads no slots
@@ -68,14 +68,14 @@ TEST(wire_router, one_that_stays_tries_all_seeds_before_each_other_node) {
   EXPECT_EQ(visited, (std::vector<size_t>{0, 1, 2, 0, 1, 3, 0}));
 }
 
-TEST(wire_router, without_a_map_any_seed_will_do) {
+TEST(wire_router, any_seed_is_used_while_the_slot_map_is_unknown) {
   Router router(kSeeds);
   EXPECT_LT(router.pick(5, 0), 2u);
   ASSERT_TRUE(router.learn(array({range(0, 9, "", 7)})));
   EXPECT_LT(router.pick(5, 0), 2u) << "a node that is found nowhere";
 }
 
-TEST(wire_router, what_is_no_map_changes_nothing) {
+TEST(wire_router, a_malformed_slot_map_is_ignored) {
   const Reply kRows[] = {
       Reply{},
       text("OK"),
@@ -95,7 +95,7 @@ TEST(wire_router, what_is_no_map_changes_nothing) {
   }
 }
 
-TEST(wire_router, addresses) {
+TEST(wire_router, node_addresses_are_parsed) {
   EXPECT_EQ(parse_address("a.example:7001"), (Address{"a.example", "7001"}));
   EXPECT_EQ(parse_address("[::1]:7001"), (Address{"::1", "7001"}));
   EXPECT_EQ(to_text({"a.example", "7001"}), "a.example:7001");

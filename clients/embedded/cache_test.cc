@@ -43,7 +43,7 @@ class EmbeddedCache : public ::testing::Test {
   std::vector<std::unique_ptr<Cache>> caches_;
 };
 
-TEST_F(EmbeddedCache, reads_writes_and_loads) {
+TEST_F(EmbeddedCache, values_can_be_read_written_and_loaded) {
   open(1);
   Cache& cache = *caches_[0];
   EXPECT_FALSE(cache.get("k")->has_value());
@@ -62,7 +62,7 @@ TEST_F(EmbeddedCache, reads_writes_and_loads) {
   EXPECT_EQ(nodes_[0]->cache("nowhere").status().code(), Code::kNotFound);
 }
 
-TEST_F(EmbeddedCache, knows_every_verb) {
+TEST_F(EmbeddedCache, every_cache_operation_is_supported) {
   open(3);
   Cache& cache = *caches_[0];
   const uint64_t version = *cache.put("a", "1");

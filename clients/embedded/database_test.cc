@@ -33,7 +33,7 @@ class Embedded : public ::testing::Test {
   std::string directory_;
 };
 
-TEST_F(Embedded, what_was_put_is_there_after_a_restart) {
+TEST_F(Embedded, written_keys_survive_a_restart) {
   {
     const std::unique_ptr<Database> database = open();
     EXPECT_EQ(database->put("greeting", "hello")->version, 1u);
@@ -47,7 +47,7 @@ TEST_F(Embedded, what_was_put_is_there_after_a_restart) {
   EXPECT_EQ(database->get("a").status().code(), Code::kNotFound);
 }
 
-TEST_F(Embedded, conditions_keys_and_expiry_hold) {
+TEST_F(Embedded, conditions_idempotency_keys_and_expiry_work) {
   const std::unique_ptr<Database> database = open();
   EXPECT_TRUE(database->put("k", "1", {.if_absent = true}).ok());
   EXPECT_EQ(database->put("k", "2", {.if_absent = true}).status().code(), Code::kAlreadyExists);
@@ -83,7 +83,7 @@ TEST_F(Embedded, the_loop_takes_many_writes_without_a_thread_switch_each) {
   EXPECT_TRUE(database->get("k999").ok());
 }
 
-TEST_F(Embedded, three_nodes_replicate_and_one_may_go) {
+TEST_F(Embedded, three_nodes_replicate_and_tolerate_the_loss_of_one) {
   Result<std::vector<std::unique_ptr<Database>>> opened =
       Database::open_cluster({.directory = directory_}, 3);
   ASSERT_TRUE(opened.ok()) << opened.status().to_string();
@@ -99,7 +99,7 @@ TEST_F(Embedded, three_nodes_replicate_and_one_may_go) {
   EXPECT_TRUE(nodes[2]->put("k", "w", {.idempotency_key = "w"}).ok());
 }
 
-TEST_F(Embedded, the_http_client_reaches_it_too) {
+TEST_F(Embedded, an_embedded_node_also_serves_http_clients) {
   const std::unique_ptr<Database> database = open(true);
   client::HttpClient http(
       {.nodes = {"127.0.0.1:1", "127.0.0.1:" + std::to_string(database->http_port())}});
@@ -115,7 +115,7 @@ TEST_F(Embedded, the_http_client_reaches_it_too) {
   EXPECT_EQ(none.status().code(), Code::kNotFound);
 }
 
-TEST_F(Embedded, a_wrong_setting_or_a_taken_directory_is_told) {
+TEST_F(Embedded, an_invalid_setting_or_a_locked_directory_is_reported) {
   EXPECT_EQ(Database::open({.directory = directory_, .settings = {{"storage.snyc", "x"}}})
                 .status()
                 .code(),

@@ -41,7 +41,7 @@ class EmbeddedKeys : public ::testing::Test {
   std::unique_ptr<Database> database_;
 };
 
-TEST_F(EmbeddedKeys, a_write_may_depend_on_what_was_seen) {
+TEST_F(EmbeddedKeys, a_write_can_be_conditional_on_an_earlier_read) {
   EXPECT_EQ(database_->put("k", "1", {.if_present = true}).status().code(), Code::kNotFound);
   const Result<Written> put = database_->put("k", "1", {.if_absent = true});
   ASSERT_TRUE(put.ok()) << put.status().to_string();
@@ -58,7 +58,7 @@ TEST_F(EmbeddedKeys, a_write_may_depend_on_what_was_seen) {
   EXPECT_FALSE(*database_->remove("k"));
 }
 
-TEST_F(EmbeddedKeys, ends_are_set_kept_and_taken_away) {
+TEST_F(EmbeddedKeys, a_ttl_can_be_set_kept_and_removed) {
   EXPECT_FALSE(*database_->touch("k", Duration::seconds(10)));
   (void)database_->put("k", "1", {.ttl = Duration::seconds(100)});
   (void)database_->put("k", "2", {.keep_ttl = true});
@@ -70,7 +70,7 @@ TEST_F(EmbeddedKeys, ends_are_set_kept_and_taken_away) {
   EXPECT_EQ(database_->get("k").status().code(), Code::kNotFound);
 }
 
-TEST_F(EmbeddedKeys, whatever_writes_is_done_once_under_one_idempotency_key) {
+TEST_F(EmbeddedKeys, every_kind_of_write_is_applied_once_per_idempotency_key) {
   for (int times = 0; times < 2; ++times) {
     EXPECT_EQ(*database_->increment("n", 5, {.idempotency_key = "a"}), 5);
     EXPECT_EQ(database_->rate_limit("r", {.burst = 3}, {.idempotency_key = "b"})->tokens_left, 2u);
@@ -105,7 +105,7 @@ TEST_F(EmbeddedKeys, batches_go_to_all_groups) {
   EXPECT_EQ(database_->put_many(pairs, {.if_version = 1}).status().code(), Code::kInvalidArgument);
 }
 
-TEST_F(EmbeddedKeys, a_transaction_takes_the_commands_of_a_client) {
+TEST_F(EmbeddedKeys, a_transaction_accepts_the_same_commands_as_the_remote_client) {
   const Txn book = {.compares = {{.key = "{u7}seat"}},
                     .then = {{"SET", "{u7}seat", "12A", "EX", "100"}, {"INCR", "{u7}sold"}},
                     .otherwise = {{"GET", "{u7}seat"}, {"LPOP", "{u7}none"}}};
@@ -125,7 +125,7 @@ TEST_F(EmbeddedKeys, a_transaction_takes_the_commands_of_a_client) {
       << "they live in several groups";
 }
 
-TEST_F(EmbeddedKeys, pages_come_in_the_order_of_keys_and_of_values) {
+TEST_F(EmbeddedKeys, pages_are_sorted_by_key_or_by_indexed_value) {
   for (int i = 10; i < 35; ++i) {
     const std::string age = std::to_string(100 - i);
     (void)database_->put("user:" + std::to_string(i), R"({"age":)" + age + "}");
@@ -159,7 +159,7 @@ TEST_F(EmbeddedKeys, pages_come_in_the_order_of_keys_and_of_values) {
   EXPECT_TRUE(*database_->drop_index("ages"));
 }
 
-TEST_F(EmbeddedKeys, a_keyspace_is_a_database_of_its_own) {
+TEST_F(EmbeddedKeys, keyspaces_are_isolated_from_each_other) {
   EXPECT_EQ(database_->keyspace("orders").status().code(), Code::kNotFound);
   EXPECT_EQ(database_->create_keyspace("orders", {.keys_max = 2})->partitions, 1u);
   EXPECT_EQ(database_->create_keyspace("orders").status().code(), Code::kAlreadyExists);

@@ -40,7 +40,7 @@ class EmbeddedLocks : public ::testing::Test {
   std::unique_ptr<Database> database_;
 };
 
-TEST_F(EmbeddedLocks, a_name_that_somebody_goes_by_is_not_taken_twice_but_on_purpose) {
+TEST_F(EmbeddedLocks, an_owner_name_that_is_in_use_is_refused_unless_the_session_joins_it) {
   const auto a = session({.owner = "worker"});
   EXPECT_EQ(LockSession::open(*database_, {.owner = "worker"}).status().code(),
             Code::kAlreadyExists);
@@ -49,7 +49,7 @@ TEST_F(EmbeddedLocks, a_name_that_somebody_goes_by_is_not_taken_twice_but_on_pur
   EXPECT_EQ(a->holder("x")->first, "worker");
 }
 
-TEST_F(EmbeddedLocks, what_is_held_is_given_back_when_it_goes) {
+TEST_F(EmbeddedLocks, a_lock_is_released_when_its_guard_is_destroyed) {
   const auto a = session();
   const auto b = session();
   uint64_t token = 0;
@@ -96,7 +96,7 @@ TEST_F(EmbeddedLocks, a_write_under_a_fence_is_refused_once_a_later_holder_has_w
   EXPECT_TRUE(database_->remove("k", {.fence = held->fence()}).ok());
 }
 
-TEST_F(EmbeddedLocks, no_more_permits_are_out_than_the_limit_of_a_semaphore) {
+TEST_F(EmbeddedLocks, a_semaphore_grants_no_more_permits_than_its_limit) {
   const auto a = session();
   const auto b = session();
   Semaphore one(*a, "slots", 3);
@@ -112,7 +112,7 @@ TEST_F(EmbeddedLocks, no_more_permits_are_out_than_the_limit_of_a_semaphore) {
   EXPECT_FALSE(Semaphore(*a, "slots", 2).acquire(3, Duration()).ok()) << "more than there are";
 }
 
-TEST_F(EmbeddedLocks, a_barrier_lets_nobody_go_on_before_all_have_come) {
+TEST_F(EmbeddedLocks, a_barrier_blocks_until_all_participants_have_arrived) {
   constexpr uint32_t kParties = 3;
   std::atomic<uint32_t> come = 0;
   std::atomic<bool> too_early = false;
@@ -135,7 +135,7 @@ TEST_F(EmbeddedLocks, a_barrier_lets_nobody_go_on_before_all_have_come) {
             Code::kTimeout);
 }
 
-TEST_F(EmbeddedLocks, recipes_exclude_and_share) {
+TEST_F(EmbeddedLocks, lock_recipes_provide_exclusive_and_shared_access) {
   const auto a = session();
   const auto b = session();
   ReadWriteLock one(*a, "rw");
@@ -160,7 +160,7 @@ TEST_F(EmbeddedLocks, recipes_exclude_and_share) {
   EXPECT_FALSE(election.leads());
 }
 
-TEST_F(EmbeddedLocks, what_others_hold_is_seen_and_can_be_taken_away) {
+TEST_F(EmbeddedLocks, locks_of_other_owners_can_be_inspected_and_force_released) {
   const auto a = session();
   const auto b = session();
   const Result<Held> held = b->acquire_many({.exclusive = {"team/x"}, .shared = {"team/y"}});
@@ -185,7 +185,7 @@ TEST_F(EmbeddedLocks, what_others_hold_is_seen_and_can_be_taken_away) {
   EXPECT_EQ(seen, "team/x");
 }
 
-TEST_F(EmbeddedLocks, a_session_lives_beyond_its_lease_and_ends_with_its_owner) {
+TEST_F(EmbeddedLocks, a_session_renews_its_lease_and_ends_with_its_owner) {
   std::atomic<int> told = 0;
   const auto a = session({.owner = "a", .lease = Duration::seconds(3), .on_lost = [&] { ++told; }});
   const Result<Held> held = a->acquire("x");

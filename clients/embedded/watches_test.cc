@@ -29,7 +29,7 @@ class EmbeddedWatches : public ::testing::Test {
   std::unique_ptr<Database> database_;
 };
 
-TEST_F(EmbeddedWatches, each_change_is_heard_of_once_also_from_a_cursor_on) {
+TEST_F(EmbeddedWatches, each_change_is_delivered_once_even_when_resuming_from_a_cursor) {
   const std::unique_ptr<Watch> watch = database_->watch("{u}").value();
   Pending<Change> first = watch->next();
   (void)database_->put("{u}1", "a");
@@ -53,7 +53,7 @@ TEST_F(EmbeddedWatches, each_change_is_heard_of_once_also_from_a_cursor_on) {
   EXPECT_EQ(database_->watch("{u}", "no cursor").status().code(), Code::kInvalidArgument);
 }
 
-TEST_F(EmbeddedWatches, a_slow_reader_is_waited_for) {
+TEST_F(EmbeddedWatches, a_slow_reader_misses_no_change) {
   const std::unique_ptr<Watch> watch = database_->watch("k").value();
   constexpr int kChanges = 3'000;  // more than the watch buffers
   Database::Pairs pairs;

@@ -31,7 +31,7 @@ Said say(Exit (*run)(const std::vector<std::string>&, Io&), const std::vector<st
 
 constexpr Flag kFlags[] = {{"--ttl", "DURATION", "t"}, {"--force", "", "f"}};
 
-TEST(arguments, flags_stand_anywhere_and_end_at_two_dashes) {
+TEST(arguments, flags_may_appear_anywhere_before_a_double_dash) {
   const Result<Arguments> parsed = parse_arguments(
       {"a", "--ttl=5s", "-", "--force", "b", "--", "--ttl"}, kFlags, common_flags());
   ASSERT_TRUE(parsed.ok());
@@ -55,7 +55,7 @@ struct WrongRow {
   const char* error;
 };
 
-TEST(arguments, what_is_wrong_is_named) {
+TEST(arguments, an_error_names_the_invalid_argument) {
   const WrongRow rows[] = {{{"--tl", "5s"}, "no such flag: --tl; did you mean --ttl?"},
                            {{"--ttl"}, "--ttl needs a value"},
                            {{"--ttl", ""}, "the value of --ttl is empty"},
@@ -66,7 +66,7 @@ TEST(arguments, what_is_wrong_is_named) {
   }
 }
 
-TEST(arguments, spans_have_units_or_are_seconds) {
+TEST(arguments, a_duration_has_a_unit_or_defaults_to_seconds) {
   const std::pair<const char*, int64_t> rows[] = {
       {"0", 0},         {"250ms", 250},      {"30s", 30'000},     {"30", 30'000},
       {"10m", 600'000}, {"24h", 86'400'000}, {"7d", 604'800'000}, {"36500d", 3'153'600'000'000}};
@@ -80,7 +80,7 @@ TEST(arguments, spans_have_units_or_are_seconds) {
   }
 }
 
-TEST(arguments, a_span_keeps_its_limits) {
+TEST(arguments, a_duration_outside_its_limits_is_refused) {
   const SpanLimits limits = {.min = Duration::millis(1), .max = Duration::seconds(86'400)};
   EXPECT_TRUE(parse_span("1ms", "--lease", limits).ok());
   EXPECT_TRUE(parse_span("24h", "--lease", limits).ok());
@@ -96,7 +96,7 @@ struct UsageRow {
   const char* error;
 };
 
-TEST(commands, wrong_usage_says_so_and_where_to_look) {
+TEST(commands, a_usage_error_points_to_the_help) {
   const UsageRow rows[] = {
       {kv_main, {}, "Usage: quorate kv COMMAND"},
       {kv_main, {"gett", "k"}, "did you mean get?"},
@@ -177,7 +177,7 @@ TEST(commands, items_under_one_condition_must_fit_into_one_request) {
       << said.error;
 }
 
-TEST(commands, a_file_that_is_not_there_is_named) {
+TEST(commands, the_error_for_a_missing_file_names_the_file) {
   const Said said = say(kv_main, {"put", "k", "-f", "/nonexistent"});
   EXPECT_EQ(said.exit, Exit::kRefused);
   EXPECT_NE(said.error.find("cannot read /nonexistent"), std::string::npos) << said.error;
@@ -189,7 +189,7 @@ struct FileRow {
   Exit exit;
 };
 
-TEST(commands, a_directory_in_a_file_s_place_is_refused_before_anybody_is_asked) {
+TEST(commands, a_directory_given_as_a_file_is_refused_before_any_request_is_sent) {
   const std::string directory = ::testing::TempDir();
   const FileRow rows[] = {
       {kv_main, {"put", "k", "--file", directory}, Exit::kRefused},
@@ -251,7 +251,7 @@ TEST(completion, scripts_know_every_command_and_flag) {
   EXPECT_NE(completion_script(Shell::kZsh, words).find("'dev:what'\\''s this'"), std::string::npos);
 }
 
-TEST(commands, a_cluster_that_is_not_there_is_unavailable) {
+TEST(commands, an_unreachable_cluster_is_reported_as_unavailable) {
   const Said said = say(kv_main, {"put", "k", "v", "--node", "127.0.0.1:1", "--timeout", "1"});
   EXPECT_EQ(said.exit, Exit::kUnavailable) << "nothing was sent, so nothing can have been done";
   EXPECT_NE(said.error.find("cannot connect"), std::string::npos) << said.error;
@@ -259,7 +259,7 @@ TEST(commands, a_cluster_that_is_not_there_is_unavailable) {
   EXPECT_NE(json.out.find("{\"error\":{\"code\":\"unavailable\""), std::string::npos) << json.out;
 }
 
-TEST(commands, every_command_of_the_overview_has_a_page) {
+TEST(commands, every_command_in_the_overview_has_a_help_page) {
   for (const auto run : {kv_main, keyspace_main, cluster_main}) {
     const Said overview = say(run, {"help"});
     EXPECT_EQ(overview.exit, Exit::kDone);
@@ -280,7 +280,7 @@ TEST(commands, every_command_of_the_overview_has_a_page) {
   }
 }
 
-TEST(commands, each_code_has_its_exit) {
+TEST(commands, each_status_code_maps_to_an_exit_code) {
   EXPECT_EQ(exit_of(Code::kOk), Exit::kDone);
   EXPECT_EQ(exit_of(Code::kNotFound), Exit::kRefused);
   EXPECT_EQ(exit_of(Code::kUnavailable), Exit::kUnavailable);

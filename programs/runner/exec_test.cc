@@ -15,7 +15,7 @@
 namespace quorate::runner {
 namespace {
 
-TEST(output, keeps_the_beginning_and_the_end) {
+TEST(output, truncation_keeps_the_beginning_and_the_end) {
   Output output;
   output.add("begin\n");
   for (int line = 0; line < 100'000; ++line) {
@@ -42,7 +42,7 @@ std::string said_by(std::string_view text, size_t piece) {
   return said + lines.rest();
 }
 
-TEST(gtest_output, finds_the_marks_however_the_text_arrives) {
+TEST(gtest_output, test_markers_are_found_however_the_output_is_chunked) {
   const std::string_view text =
       "[ RUN      ] a.b\n"
       "[ RUN      ] of.another_program\n"
@@ -61,7 +61,7 @@ TEST(gtest_output, finds_the_marks_however_the_text_arrives) {
   }
 }
 
-TEST(gtest_report, tells_outcomes_and_survives_anything) {
+TEST(gtest_report, outcomes_are_parsed_and_malformed_reports_are_tolerated) {
   const auto reports = read_gtest_report(R"({"testsuites": [{"name": "s", "testsuite": [
       {"name": "a", "status": "RUN", "result": "COMPLETED", "time": "0.012s"},
       {"name": "b", "status": "RUN", "result": "COMPLETED", "time": "0s",
@@ -111,20 +111,20 @@ Report run_shell(const std::string& script, Duration limit = Duration::seconds(6
   return run(shell(script, limit));
 }
 
-TEST(machine, takes_in_all_output_and_the_exit_code) {
+TEST(process_execution, captures_all_output_and_the_exit_code_of_a_process) {
   const Report report = run_shell("echo out; echo error >&2; exit 3");
   EXPECT_EQ(report.output, "out\nerror\n");
   EXPECT_EQ(report.message, "exit code 3");
 }
 
-TEST(machine, a_command_gets_its_input) {
+TEST(process_execution, a_command_gets_its_input) {
   Process process = shell("wc -c");
   process.command.input = std::string(100'000, 'x');
   EXPECT_EQ(run(std::move(process)).output, "100000\n");
   EXPECT_EQ(run_shell("wc -c").output, "0\n");
 }
 
-TEST(machine, finds_a_program_by_the_path_that_the_program_gets) {
+TEST(process_execution, a_program_is_searched_in_the_path_of_its_own_environment) {
   const std::string folder = ::testing::TempDir() + "own-programs-" + std::to_string(getpid());
   std::filesystem::create_directories(folder);
   std::ofstream(folder + "/only-there") << "#!/bin/sh\necho \"$0 found\"\n";
@@ -140,7 +140,7 @@ TEST(machine, finds_a_program_by_the_path_that_the_program_gets) {
   std::filesystem::remove_all(folder);
 }
 
-TEST(machine, notices_a_process_that_ends_while_signals_are_taken) {
+TEST(process_execution, detects_a_process_that_exits_while_signals_are_being_handled) {
   const Signals signals;
   MachineOptions options;
   options.environment = inherited_environment();
@@ -162,7 +162,7 @@ TEST(machine, notices_a_process_that_ends_while_signals_are_taken) {
   std::filesystem::remove(end);
 }
 
-TEST(machine, ends_the_whole_group_at_the_time_limit) {
+TEST(process_execution, a_timeout_kills_the_whole_process_group) {
   const std::string script = "sleep 1000 & echo $!; wait";
   const Report report = run_shell(script, Duration::millis(2'500));
   EXPECT_EQ(report.outcome, Outcome::kTimedOut);
@@ -172,7 +172,7 @@ TEST(machine, ends_the_whole_group_at_the_time_limit) {
   EXPECT_EQ(run_shell("grep -s 'State:.[RSD]' " + status).outcome, Outcome::kFailed);
 }
 
-TEST(machine, ends_processes_in_sessions_of_their_own_at_the_time_limit) {
+TEST(process_execution, a_timeout_also_kills_processes_that_started_their_own_session) {
   const std::string script =
       "setsid sh -c 'echo $$; exec sleep 1000' & (setsid sh -c 'echo $$; exec sleep 1000' &); wait";
   const Report report = run_shell(script, Duration::millis(2'500));
@@ -196,7 +196,7 @@ say ready; say begun; say started
 sleep 60 & wait
 )";
 
-TEST(machine, a_pytest_process_may_end_after_its_late_test) {
+TEST(process_execution, a_pytest_process_may_exit_by_itself_after_a_test_times_out) {
   const Signals signals;
   MachineOptions options;
   options.environment = inherited_environment();

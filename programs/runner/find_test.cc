@@ -43,13 +43,13 @@ TEST(ctest, properties_become_items_and_commands) {
   EXPECT_NE(found->warnings[0].find("'(x' is invalid"), std::string::npos);
 }
 
-TEST(ctest, something_else_is_an_error) {
+TEST(ctest, a_malformed_test_listing_is_an_error) {
   for (const char* text : {"", "{}", "{\"tests\": [1]}", "{\"tests\": [{}]}"}) {
     EXPECT_FALSE(read_ctest(text, {}).ok()) << text;
   }
 }
 
-TEST(list, names_the_line_and_the_field_that_are_wrong) {
+TEST(test_list, names_the_line_and_the_field_that_are_wrong) {
   const std::pair<const char*, const char*> rows[] = {
       {"{\"name\": \"x\"}", "line 1: command is missing"},
       {"\n{x", "line 2: this is not a JSON object"},
@@ -63,7 +63,7 @@ TEST(list, names_the_line_and_the_field_that_are_wrong) {
   }
 }
 
-TEST(gtest, the_list_has_names_and_places) {
+TEST(gtest, the_test_listing_has_names_and_source_locations) {
   const auto cases = read_gtest_list(R"({"testsuites": [{"name": "s", "testsuite": [
       {"name": "a", "file": "x.cc", "line": 7}, {"name": "b/0"}]}]})");
   ASSERT_TRUE(cases.ok());

@@ -21,7 +21,7 @@ Record recorded(const std::string& name, int64_t millis, std::vector<Outcome> ou
   return record;
 }
 
-TEST(store, remembers_times_and_runs) {
+TEST(store, persists_test_durations_and_past_runs) {
   const std::string cache = ::testing::TempDir() + "quorate_store";
   std::filesystem::remove_all(cache);
   const std::string name = "a \"b\"\n::c";

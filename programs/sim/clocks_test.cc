@@ -61,7 +61,7 @@ class clocks : public ::testing::Test {
   Cluster all{world, plan, simulated_services()};
 };
 
-TEST_F(clocks, a_key_ends_in_time_after_its_leader_whose_clock_was_ahead_has_died) {
+TEST_F(clocks, a_key_expires_on_time_after_a_leader_with_a_fast_clock_has_died) {
   all.clock(NodeId(1)).jump(kHour);
   start_all();
   let_lead(NodeId(1));
@@ -72,7 +72,7 @@ TEST_F(clocks, a_key_ends_in_time_after_its_leader_whose_clock_was_ahead_has_die
   EXPECT_FALSE(is_there(NodeId(2), "a"));
 }
 
-TEST_F(clocks, a_node_that_starts_with_its_clock_ahead_ends_no_key_early) {
+TEST_F(clocks, a_node_that_starts_with_its_clock_ahead_expires_no_key_early) {
   start_all();
   let_lead(NodeId(1));
   put(NodeId(1), "a", Duration::seconds(60));
@@ -141,7 +141,7 @@ class old_copy : public ::testing::Test {
 // entries get a new term.
 class lost_by_an_old_copy : public old_copy, public ::testing::WithParamInterface<uint32_t> {};
 
-TEST_P(lost_by_an_old_copy, is_told_by_the_node_that_has_it_and_all_are_equal_again) {
+TEST_P(lost_by_an_old_copy, the_node_with_the_lost_writes_reports_divergence_and_converges) {
   run(Duration::seconds(1));
   const DiskImage::Copy copy = copy_of(1);
   run(Duration::seconds(1));
@@ -172,7 +172,7 @@ class quiet_old_copy : public old_copy, public ::testing::WithParamInterface<int
 // The new entries have the same indexes and terms as the lost ones, so the leader considers the
 // logs equal and goes quiet. The diverged replica is then replaced by an empty one, which knows no
 // peers to contact.
-TEST_P(quiet_old_copy, wakes_its_leader_to_be_replaced) {
+TEST_P(quiet_old_copy, a_diverged_replica_wakes_its_idle_leader_and_is_replaced) {
   run(Duration::seconds(1));
   const DiskImage::Copy copy = copy_of(1);
   run(Duration::seconds(1));
@@ -195,7 +195,7 @@ TEST_P(quiet_old_copy, wakes_its_leader_to_be_replaced) {
 
 INSTANTIATE_TEST_SUITE_P(later, quiet_old_copy, ::testing::Range(0, 7));
 
-TEST_F(old_copy, loses_nothing_beside_two_that_have_everything) {
+TEST_F(old_copy, restoring_an_old_disk_copy_on_one_of_three_nodes_loses_no_write) {
   run(Duration::seconds(1));
   const DiskImage::Copy copy = copy_of(1);
   run(Duration::seconds(2));

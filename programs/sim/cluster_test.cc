@@ -40,7 +40,7 @@ class cluster : public ::testing::Test {
   const NodeId late{3};
 };
 
-TEST_F(cluster, a_snapshot_that_cannot_be_read_while_it_is_installed_stops_the_node_in_good_order) {
+TEST_F(cluster, a_read_error_during_snapshot_installation_stops_the_node_cleanly) {
   run(Duration::seconds(2));
   all.end(late, Cluster::End::kKill);
   run(Duration::seconds(4));  // long enough for the other nodes to compact their logs
@@ -115,7 +115,7 @@ TEST(nemesis, loses_no_disk_after_it_was_stopped) {
 }
 
 // The process keeps running after the disk failure, because it may do more than host the node.
-TEST(idleness, what_a_node_led_whose_disk_has_failed_others_lead_also_if_it_was_quiet) {
+TEST(idle_groups, even_idle_groups_get_a_new_leader_when_the_disk_of_their_leader_fails) {
   const Plan quiet = parse_plan("test", "nodes 3\ngroups 2\nquiet_after 100ms\n").value();
   World still{3};
   Cluster idle{still, quiet};
@@ -138,7 +138,7 @@ TEST(idleness, what_a_node_led_whose_disk_has_failed_others_lead_also_if_it_was_
 }
 
 // The followers see the link break, so they do not have to wait for missed node heartbeats.
-TEST(idleness, a_killed_leader_of_a_quiet_group_is_replaced_within_one_election_timeout) {
+TEST(idle_groups, a_killed_leader_of_a_quiet_group_is_replaced_within_one_election_timeout) {
   const Plan quiet = parse_plan("test", "nodes 3\ngroups 1\nquiet_after 100ms\n").value();
   for (uint64_t seed = 1; seed <= 8; ++seed) {
     World still{seed};
@@ -156,7 +156,7 @@ TEST(idleness, a_killed_leader_of_a_quiet_group_is_replaced_within_one_election_
 }
 
 // A process that never had a link to the dead node gets no link-down event for it.
-TEST(idleness, groups_go_quiet_beside_a_dead_node_also_after_a_restart_of_another) {
+TEST(idle_groups, groups_quiesce_despite_a_dead_node_even_after_another_node_restarts) {
   const Plan quiet = parse_plan("test", "nodes 3\ngroups 4\nquiet_after 100ms\n").value();
   World still{5};
   Cluster idle{still, quiet};
@@ -198,7 +198,7 @@ TEST_F(cluster, a_leader_that_keeps_its_log_for_a_slow_follower_takes_one_snapsh
   EXPECT_EQ(leader->counters().snapshots_taken, before + 1);
 }
 
-TEST_F(cluster, who_leads_no_more_keeps_no_snapshot_for_those_whom_it_was_sending_it) {
+TEST_F(cluster, a_former_leader_drops_the_snapshot_that_it_kept_for_a_transfer) {
   run(Duration::seconds(2));
   all.end(late, Cluster::End::kKill);
   run(Duration::seconds(4));
@@ -263,7 +263,7 @@ class displacement : public ::testing::Test {
 // A client may send its next request from a response callback, in the middle of a turn. If the
 // process was suspended in between, the lease that was valid at the start of the turn may have
 // expired.
-TEST_F(displacement, a_read_asked_late_in_a_turn_does_not_count_on_the_lease_of_its_beginning) {
+TEST_F(displacement, a_read_late_in_a_loop_iteration_checks_the_leader_lease_again) {
   // This node is configured to behave as if it had many groups, so a turn also handles the requests
   // that arise during that turn.
   const NodeId crowded(1);
@@ -299,7 +299,7 @@ TEST_F(displacement, a_read_asked_late_in_a_turn_does_not_count_on_the_lease_of_
   EXPECT_EQ(read, "new");
 }
 
-TEST_F(displacement, commands_of_displaced_entries_are_proposed_again_in_their_order) {
+TEST_F(displacement, commands_of_overwritten_entries_are_proposed_again_in_order) {
   cut_off();
   put(old_leader, "a");
   run(Duration::millis(5));
@@ -380,7 +380,7 @@ class succession : public ::testing::Test {
 };
 
 // No other node can take over in a single-node cluster, or if the whole machine was suspended.
-TEST(solitude, who_stood_still_for_longer_than_a_lease_gives_its_owner_time_to_speak) {
+TEST(single_node, a_node_paused_for_longer_than_a_lease_gives_lock_owners_time_to_renew) {
   constexpr service::lock::DomainId kDomain{0};
   const Plan plan = parse_plan("test", "nodes 1\ngroups 1\nlock_clients 1\n").value();
   World world(5);
@@ -415,7 +415,7 @@ TEST(solitude, who_stood_still_for_longer_than_a_lease_gives_its_owner_time_to_s
   EXPECT_FALSE(is_held());
 }
 
-TEST_F(succession, a_leader_whose_clock_is_ahead_ends_no_lease_that_it_has_not_seen_yet) {
+TEST_F(succession, a_new_leader_with_a_fast_clock_does_not_expire_leases_it_has_not_seen) {
   all.end(successor, Cluster::End::kKill);
   all.clock(successor).jump(Duration::seconds(3'600));
   ASSERT_TRUE(all.start(successor));

@@ -30,7 +30,7 @@ Plan plan_of(const std::string& name) {
 
 class EveryPlan : public ::testing::TestWithParam<std::string> {};
 
-TEST_P(EveryPlan, holds_and_leaves_no_register_undecided) {
+TEST_P(EveryPlan, passes_with_a_linearizability_verdict_for_every_register) {
   const Report report = run(plan_of(GetParam()), 1);
   EXPECT_EQ(report.failure, "");
   EXPECT_EQ(report.undecided, 0u);
@@ -52,7 +52,7 @@ struct Once {
 
 class FailedOnce : public ::testing::TestWithParam<Once> {};
 
-TEST_P(FailedOnce, and_passes) {
+TEST_P(FailedOnce, a_seed_that_once_failed_now_passes) {
   EXPECT_EQ(run(plan_of(GetParam().plan), GetParam().seed).failure, "") << GetParam().what;
 }
 
@@ -69,7 +69,7 @@ INSTANTIATE_TEST_SUITE_P(
 
 class SameRun : public ::testing::TestWithParam<std::string> {};
 
-TEST_P(SameRun, every_time) {
+TEST_P(SameRun, the_same_seed_gives_the_same_run) {
   const Plan plan = plan_of(GetParam());
   EXPECT_EQ(run(plan, 2).hash, run(plan, 2).hash);
 }

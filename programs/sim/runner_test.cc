@@ -27,13 +27,13 @@ std::vector<Plan> short_plans() {
   return plans;
 }
 
-TEST(runner, the_gate_holds_every_plan_to_what_it_must_reach) {
+TEST(runner, coverage_goals_that_a_plan_does_not_reach_are_reported) {
   const Totals totals = run_many(short_plans(), quiet_options());
   EXPECT_EQ(totals.failures, 0u) << totals.first_failure;
   EXPECT_EQ(totals.unreached, std::vector<std::string>{"three: never_counted"});
 }
 
-TEST(runner, a_number_of_seeds_is_kept_to_and_holds_nobody_who_ran_too_seldom) {
+TEST(runner, a_small_seed_count_is_respected_and_does_not_enforce_coverage_goals) {
   RunnerOptions options = quiet_options();
   options.seeds = 4;
   const Totals totals = run_many(short_plans(), options);
@@ -41,7 +41,7 @@ TEST(runner, a_number_of_seeds_is_kept_to_and_holds_nobody_who_ran_too_seldom) {
   EXPECT_TRUE(totals.unreached.empty());
 }
 
-TEST(runner, a_run_that_leaves_too_much_undecided_has_not_passed) {
+TEST(runner, a_run_fails_if_too_many_histories_cannot_be_checked) {
   Totals totals;
   totals.seeds = 300;
   totals.undecided = 3;

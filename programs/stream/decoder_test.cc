@@ -119,7 +119,7 @@ constexpr std::string_view kLines[] = {
     "{\"text\":\"an open end\\",
 };
 
-TEST(Decoder, a_line_gives_the_same_row_by_the_short_way_and_by_the_long_one) {
+TEST(Decoder, the_fast_path_and_the_slow_path_decode_a_line_to_the_same_row) {
   Rows rows;
   const std::vector<std::string> rare = rows.read({kRare});
   ASSERT_EQ(rare.size(), 1u);
@@ -136,7 +136,7 @@ TEST(Decoder, a_line_gives_the_same_row_by_the_short_way_and_by_the_long_one) {
   EXPECT_LT(read, std::size(kLines) - 12);
 }
 
-TEST(Decoder, a_field_that_differs_from_the_column_only_in_case_is_meant_unless_another_is_exact) {
+TEST(Decoder, a_field_matches_a_column_case_insensitively_unless_another_matches_exactly) {
   Rows rows(
       "CREATE TABLE t (userid BIGINT) WITH (connector = 'stdin', on_error = 'skip'); FROM t;");
   const auto read = [&rows](std::string_view line) { return rows.read({line}).front(); };

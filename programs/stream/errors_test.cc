@@ -17,7 +17,7 @@ class JobErrors : public Jobs {
   }
 };
 
-TEST_F(JobErrors, a_query_that_fails_is_named_by_its_place) {
+TEST_F(JobErrors, the_error_of_a_query_gives_its_position_in_the_script) {
   for (const std::string query :
        {"INSERT INTO out SELECT name::BIGINT FROM visits;",
         "INSERT INTO out SELECT max(name::BIGINT) FROM visits;",
@@ -34,7 +34,7 @@ TEST_F(JobErrors, a_query_that_fails_is_named_by_its_place) {
   }
 }
 
-TEST_F(JobErrors, a_table_that_fails_is_named) {
+TEST_F(JobErrors, the_error_of_a_table_names_the_table) {
   write("numbers", {R"({"n":1})", R"({"n":"much"})"});
   EXPECT_TRUE(error(table("numbers", "n BIGINT") + "INSERT INTO out FROM numbers;")
                   .starts_with("table numbers: " + path("numbers") + ":2: "));
@@ -46,7 +46,7 @@ TEST_F(JobErrors, a_table_that_fails_is_named) {
                   .starts_with("table device: /dev/full: "));
 }
 
-TEST_F(JobErrors, event_time_has_no_zone) {
+TEST_F(JobErrors, an_event_time_with_a_time_zone_is_refused) {
   const std::string text = error(
       "CREATE TABLE t (a TIMESTAMPTZ) WITH (connector = 'stdin', watermark = 'a');"
       "SELECT count(*) FROM tumble(t, a, INTERVAL 1 HOUR) GROUP BY window_end;");
@@ -56,7 +56,7 @@ TEST_F(JobErrors, event_time_has_no_zone) {
       << text;
 }
 
-TEST_F(JobErrors, people_who_know_another_dialect_get_a_hint) {
+TEST_F(JobErrors, syntax_of_another_sql_dialect_gets_a_hint) {
   const std::pair<std::string, std::string> rows[] = {
       {"CREATE TABLE t (a TIMESTAMP(3), WATERMARK FOR a AS a - INTERVAL '5' SECOND)",
        "watermark ="},

@@ -41,7 +41,7 @@ class Files : public testing::Test {
   int newest_ = 0;
 };
 
-TEST_F(Files, an_attempt_that_has_lost_the_job_changes_nothing) {
+TEST_F(Files, a_superseded_job_attempt_cannot_change_the_file) {
   const auto first = open_output(table_, false, attempt());
   ASSERT_TRUE(first.ok()) << first.status().message();
   EXPECT_TRUE(first->put(0, "one\n").ok());

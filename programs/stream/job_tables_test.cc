@@ -5,7 +5,7 @@
 namespace quorate::stream {
 namespace {
 
-TEST_F(Jobs, a_table_of_another_schema_is_no_stream) {
+TEST_F(Jobs, a_table_in_another_schema_is_not_treated_as_a_stream) {
   write("numbers", {R"({"n":1})"});
   const Status status = run(table("numbers", "n BIGINT") + table("all_of_them", "n BIGINT") +
                             "CREATE SCHEMA side; CREATE TABLE side.numbers AS SELECT 5 AS n;"
@@ -19,7 +19,7 @@ TEST_F(Jobs, a_table_of_another_schema_is_no_stream) {
             (std::vector<std::string>{R"({"n":1})", R"({"n":5})", R"({"n":6})"}));
 }
 
-TEST_F(Jobs, a_script_may_have_a_table_of_edges) {
+TEST_F(Jobs, a_table_name_does_not_collide_with_internal_names) {
   write("numbers", {R"({"n":1})", R"({"n":2})"});
   const Status status =
       run(table("numbers", "n BIGINT") + table("joined", "n BIGINT, to_n BIGINT") +
@@ -31,7 +31,7 @@ TEST_F(Jobs, a_script_may_have_a_table_of_edges) {
             (std::vector<std::string>{R"({"n":1,"to_n":7})", R"({"n":1,"to_n":7})"}));
 }
 
-TEST_F(Jobs, nobody_shares_a_file_that_is_written) {
+TEST_F(Jobs, an_output_file_cannot_be_shared_with_another_table) {
   const std::string in = table("numbers", "n BIGINT");
   const std::string copy = "INSERT INTO copy SELECT n FROM numbers;";
   const std::string stdin = " (n BIGINT) WITH (connector = 'stdin');";
@@ -53,7 +53,7 @@ TEST_F(Jobs, nobody_shares_a_file_that_is_written) {
   EXPECT_TRUE(status.ok()) << status.message();
 }
 
-TEST_F(Jobs, a_stream_is_defined_once) {
+TEST_F(Jobs, a_stream_cannot_be_defined_twice) {
   const std::string numbers = "TABLE numbers (n BIGINT) WITH (connector = 'stdin');";
   const Status status = run("CREATE " + numbers + "CREATE OR REPLACE " + numbers);
   EXPECT_NE(status.message().find("table numbers already exists"), std::string::npos)
@@ -68,7 +68,7 @@ TEST_F(Jobs, rows_are_counted_without_their_columns) {
   EXPECT_EQ(read("total"), std::vector<std::string>{R"({"n":2})"});
 }
 
-TEST_F(Jobs, a_description_of_a_table_is_a_table) {
+TEST_F(Jobs, the_output_of_describe_can_be_queried_as_a_table) {
   const std::string tables =
       table("visits", "n BIGINT, seen TIMESTAMP") + table("columns", "column_name VARCHAR");
   for (const std::string described :

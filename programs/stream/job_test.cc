@@ -42,7 +42,7 @@ TEST_F(Jobs, several_queries_write_into_one_file) {
   EXPECT_EQ(read("halves"), expected) << "a restart changes nothing";
 }
 
-TEST_F(Jobs, a_time_without_end_does_not_end_the_input) {
+TEST_F(Jobs, an_infinite_timestamp_does_not_end_the_input) {
   write("visits", {R"({"n":1,"seen":"2026-01-01 00:00:01"})", R"({"n":2,"seen":"infinity"})",
                    R"({"n":3,"seen":"-infinity"})", R"({"n":4,"seen":"2026-01-01 00:00:02"})"});
   std::vector<std::string> more;
@@ -101,7 +101,7 @@ TEST_F(Jobs, rows_without_a_time_are_counted) {
   }
 }
 
-TEST_F(Jobs, a_window_behind_a_session_waits_for_the_end) {
+TEST_F(Jobs, a_window_over_a_session_window_closes_only_at_the_end_of_the_input) {
   write("visits",
         {R"({"n":1,"seen":"2026-01-01 00:00:01"})", R"({"n":1,"seen":"2026-01-01 00:00:02"})",
          R"({"n":2,"seen":"2026-01-01 00:00:15"})", R"({"n":2,"seen":"2026-01-01 00:00:30"})"});
@@ -116,7 +116,7 @@ TEST_F(Jobs, a_window_behind_a_session_waits_for_the_end) {
   EXPECT_EQ(read("counted"), (std::vector<std::string>{"{\"n\":1}", "{\"n\":1}", "{\"n\":2}"}));
 }
 
-TEST_F(Jobs, a_line_that_is_no_text_is_skipped) {
+TEST_F(Jobs, a_line_with_invalid_utf8_is_skipped) {
   write("names", {"name", "plain", "\xff\xfe broken",
                   "Gr\xc3\xbc\xc3\x9f"
                   "e"});
@@ -129,7 +129,7 @@ TEST_F(Jobs, a_line_that_is_no_text_is_skipped) {
   EXPECT_EQ(notes_, std::vector<std::string>{"1 lines of names could not be read"});
 }
 
-TEST_F(Jobs, a_column_that_is_in_no_line_is_reported) {
+TEST_F(Jobs, a_column_that_is_missing_from_every_line_is_reported) {
   const std::string script = table("visits", "user_id BIGINT, name VARCHAR, n DECIMAL(9, 2)") +
                              table("copy", "user_id BIGINT, name VARCHAR") +
                              "INSERT INTO copy SELECT user_id, name FROM visits";
@@ -210,7 +210,7 @@ TEST_F(Jobs, the_event_time_must_be_a_timestamp) {
   EXPECT_NE(status.message().find("must be a TIMESTAMP"), std::string::npos) << status.message();
 }
 
-TEST_F(Jobs, a_file_that_lost_rows_is_not_filled_up) {
+TEST_F(Jobs, a_job_does_not_resume_if_its_output_file_has_lost_rows) {
   write("numbers", {R"({"n":1})", R"({"n":2})"});
   const std::string script = table("numbers", "n BIGINT") + table("copy", "n BIGINT") +
                              "INSERT INTO copy SELECT n FROM numbers;";
@@ -244,7 +244,7 @@ class Dying final : public Checkpoints {
 };
 
 // Each of 300,000 groups has rows in all parts of the input, two DISTINCT values, and a long text.
-TEST_F(Jobs, a_large_state_is_joined_from_its_files_while_the_job_goes_on) {
+TEST_F(Jobs, the_checkpoint_files_of_a_large_state_are_merged_while_the_job_runs) {
   const std::string script =
       "CREATE TABLE numbers (n BIGINT) WITH (connector = 'generator', rows = 3000000, "
       "values = 'n'); " +
@@ -275,7 +275,7 @@ TEST_F(Jobs, a_large_state_is_joined_from_its_files_while_the_job_goes_on) {
 }
 
 // Each second has 100,000 rows of 90,000 groups, which a window of three seconds merges in steps.
-TEST_F(Jobs, large_windows_are_complete_whoever_closes_them) {
+TEST_F(Jobs, large_windows_are_complete_whichever_thread_closes_them) {
   const std::string script =
       "CREATE TABLE numbers (id BIGINT, made TIMESTAMP) WITH (connector = 'generator', "
       "rows = 500000, watermark = 'made', "
@@ -325,7 +325,7 @@ TEST_F(Jobs, large_windows_are_complete_whoever_closes_them) {
 }
 
 // A pipe can be read only once.
-TEST_F(Jobs, an_ordinary_table_can_have_the_rows_of_a_pipe) {
+TEST_F(Jobs, an_ordinary_table_can_be_filled_from_a_pipe) {
   for (const std::string begin :
        {"CREATE TABLE names AS ",
         "CREATE TABLE names (n BIGINT, name VARCHAR); INSERT INTO Names "}) {
@@ -423,7 +423,7 @@ TEST_F(Jobs, a_topic_without_messages_does_not_delay_others) {
   EXPECT_EQ(status.message(), "enough");
 }
 
-TEST_F(Jobs, each_row_is_in_a_topic_once_whoever_read_it) {
+TEST_F(Jobs, each_row_reaches_the_topic_once_whichever_thread_read_it) {
   for (const size_t threads : {1, 2}) {
     kafka::ToyBrokers brokers;
     brokers.create("out", 1);
@@ -501,7 +501,7 @@ class Releasing final : public Cluster {
 };
 
 // Otherwise a queue would keep all messages, and the job would stop reading from it.
-TEST_F(Jobs, parts_release_what_they_have_read_if_there_are_no_checkpoints) {
+TEST_F(Jobs, readers_release_consumed_input_if_there_are_no_checkpoints) {
   Releasing cluster;
   const auto job = Job::make(
       {{"job.sql", "CREATE TABLE words (word VARCHAR) WITH (connector = 'queue'); FROM words;"}},

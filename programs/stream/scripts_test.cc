@@ -39,7 +39,7 @@ TEST(Scripts, only_queries_may_read_a_stream) {
   }
 }
 
-TEST(Scripts, a_stream_stays_as_queries_know_it) {
+TEST(Scripts, a_table_that_a_query_reads_cannot_be_dropped_or_altered) {
   const std::pair<std::string, std::string> rows[] = {
       {"DROP TABLE bid", "table bid cannot be dropped"},
       {"ALTER TABLE bid RENAME TO old", "table bid cannot be dropped, altered"},
@@ -65,7 +65,7 @@ TEST(Scripts, a_stream_stays_as_queries_know_it) {
   }
 }
 
-TEST(Scripts, what_would_be_ignored_is_refused) {
+TEST(Scripts, a_clause_that_would_be_ignored_is_refused) {
   const std::string file = testing::TempDir() + "/quorate-numbers.csv";
   const std::pair<std::string, std::string> rows[] = {
       {"CREATE TABLE t (n BIGINT NOT NULL) WITH (connector = 'stdin')", "no other constraints"},
@@ -103,7 +103,7 @@ TEST(Scripts, a_query_cannot_use_a_sequence) {
   }
 }
 
-TEST(Scripts, places_are_counted_in_characters) {
+TEST(Scripts, error_positions_are_counted_in_characters) {
   auto engine = kernel::Engine::open();
   ASSERT_TRUE(engine.ok());
   const auto error = [&](const std::string& script) {
@@ -115,7 +115,7 @@ TEST(Scripts, places_are_counted_in_characters) {
                   .starts_with("job.sql:2:1: the option watermark of table t: "));
 }
 
-TEST(Scripts, a_restart_changes_what_depends_on_the_clock) {
+TEST(Scripts, a_query_that_reads_the_clock_is_marked_as_not_repeatable) {
   const auto objections = [](const std::string& query) {
     auto engine = kernel::Engine::open();
     EXPECT_TRUE(engine.ok());
@@ -137,7 +137,7 @@ TEST(Scripts, a_restart_changes_what_depends_on_the_clock) {
       << "they depend on settings, which the script repeats";
 }
 
-TEST(Scripts, the_clock_is_read_when_rows_pass) {
+TEST(Scripts, the_clock_is_read_when_rows_are_processed) {
   Running query(
       "SELECT age(date_time - INTERVAL 30 YEAR) > INTERVAL 1 YEAR AS old, "
       "list_transform([price], lambda x: year(now()) > 2000 + x) AS past, "
@@ -153,7 +153,7 @@ TEST(Scripts, the_clock_is_read_when_rows_pass) {
   }
 }
 
-TEST(Scripts, an_error_is_shown_once_at_its_place) {
+TEST(Scripts, an_error_is_shown_once_with_its_position) {
   for (const std::string statement :
        {"CREATE TABLE a (b BIGINT,\n  c nosuch) WITH (connector = 'stdin');",
         "CREATE TABLE a (b BIGINT,\n  c nosuch);", "CREATE TABLE a AS SELECT\n    nosuch;"}) {

@@ -83,7 +83,7 @@ TEST(StateLog, a_restart_finds_the_state_after_each_checkpoint) {
   EXPECT_LT(written / 300, 10 * kChanged);
 }
 
-TEST(StateLog, joined_files_take_the_place_of_those_that_they_hold) {
+TEST(StateLog, a_merged_file_replaces_its_input_files) {
   Log log;
   log.set_whole(9 * kLarge);
   for (int i = 0; i < 11; ++i) {
@@ -108,7 +108,7 @@ TEST(StateLog, small_states_need_no_other_file) {
   }
 }
 
-TEST(CheckpointName, it_survives_as_a_text) {
+TEST(CheckpointName, round_trips_through_text) {
   for (const CheckpointName& name :
        {CheckpointName{0, 3, 0, false}, CheckpointName{0, 3, 2, true},
         CheckpointName{12, 9, 0, true}, CheckpointName{12, 9, 4, false}}) {

@@ -46,7 +46,7 @@ class StepsTest : public testing::Test {
   Steps steps_{kBegin};
 };
 
-TEST_F(StepsTest, operators_that_nobody_knows_belong_to_the_step_before_them) {
+TEST_F(StepsTest, internal_operators_are_attributed_to_the_preceding_step) {
   const std::vector<StepLoad> loads = steps_.take_load(kBegin + 1s);
   std::vector<std::string> shown;
   for (const StepLoad& load : loads) {
@@ -73,7 +73,7 @@ TEST_F(StepsTest, rows_and_time_are_shown_by_step_and_thread) {
   EXPECT_EQ(loads[4].rows_per_second, 120u);
 }
 
-TEST_F(StepsTest, the_key_with_most_rows_of_all_threads_is_shown) {
+TEST_F(StepsTest, the_hottest_key_across_all_threads_is_shown) {
   Keys first;
   first.add("a", 30);
   first.add("b", 20);

@@ -166,7 +166,7 @@ TEST(Windows, a_row_is_late_for_a_window_that_is_closing) {
 }
 
 // With a backlog, each window is still closing when the next one becomes due.
-TEST(Windows, a_query_behind_a_window_need_not_wait_for_the_next_one) {
+TEST(Windows, a_query_downstream_of_a_window_does_not_wait_for_the_next_window) {
   Running query(
       "SELECT strftime(window_end, '%S') AS ended, auction FROM (SELECT auction, window_end, "
       "count(*) FROM hop(bid, date_time, INTERVAL 2 SECOND, INTERVAL 8 SECOND) GROUP BY ALL) "
@@ -199,7 +199,7 @@ TEST(Windows, a_window_of_many_small_panes_closes_at_once) {
   EXPECT_EQ(query.output().size(), 45u * 2'000);
 }
 
-TEST(Windows, only_the_greatest_counts_leave_a_window_if_a_join_drops_the_others) {
+TEST(Windows, a_window_emits_only_its_maximum_counts_if_a_join_drops_the_others) {
   const std::string counts =
       "(SELECT auction, count(*) AS n, window_end FROM hop(bid, date_time, INTERVAL 2 SECOND, "
       "INTERVAL 6 SECOND) GROUP BY ALL)";
@@ -260,7 +260,7 @@ TEST(Sessions, a_row_that_comes_exactly_one_gap_later_belongs_to_the_session) {
 
 // The query saves its changes at each barrier. A second instance that is restored at any barrier
 // must produce the rest of the output.
-TEST(State, a_query_continues_from_any_barrier) {
+TEST(State, a_query_resumes_from_any_checkpoint_barrier) {
   const char* const kQueries[] = {
       "SELECT auction, window_end, sum(price) FROM tumble(bid, date_time, INTERVAL 4 SECOND) "
       "GROUP BY ALL",
@@ -333,7 +333,7 @@ TEST(State, a_window_that_was_closing_closes_after_a_restart) {
   EXPECT_EQ(lines_of_seven(other.output(), 1), std::vector<std::string>{prices("20", "1,3,2", 3)});
 }
 
-TEST(State, groups_that_come_again_after_each_barrier_do_not_pile_up) {
+TEST(State, groups_that_are_updated_after_each_checkpoint_do_not_accumulate) {
   const Running query("SELECT auction, count(*) FROM bid GROUP BY auction");
   const auto node = std::find_if(
       query.nodes().begin(), query.nodes().end(),
@@ -351,7 +351,7 @@ TEST(State, groups_that_come_again_after_each_barrier_do_not_pile_up) {
   }
 }
 
-TEST(State, what_is_saved_goes_by_what_has_changed) {
+TEST(State, the_size_of_a_checkpoint_is_proportional_to_the_changes) {
   const char* const kQueries[] = {
       "SELECT price, count(*), max(channel) FROM bid GROUP BY price",
       "SELECT price, window_end, count(*) FROM session(bid, date_time, INTERVAL 40 SECOND, price) "

@@ -81,7 +81,7 @@ ProofPage good_audit() {
            {TaskNumber(2), Verdict::kFailed, Sequence(11), Sequence(15), 2, 1}}};
 }
 
-TEST(audit, a_run_in_order_has_no_fault) {
+TEST(audit, a_consistent_run_passes_and_a_stale_or_duplicate_result_is_reported) {
   std::vector<runner::PastResult> results(2);
   results[0].test = "a";
   results[0].attempt = "3-1-10";

@@ -186,7 +186,7 @@ TEST_F(Links, a_lease_that_arrives_twice_runs_once) {
   EXPECT_EQ(node_.heard("next", 2), R"({"instance":1,"after":9,"wait":"20000ms"})");
 }
 
-TEST_F(Links, a_take_whose_response_is_lost_is_followed_by_one_with_the_next_number) {
+TEST_F(Links, a_poll_whose_response_is_lost_is_followed_by_the_next_sequence_number) {
   node_.plan("take", ToyNode::kLost);
   ASSERT_EQ(start(), Status());
   EXPECT_EQ(node_.heard("take", 1), R"({"instance":1,"number":1,"limit":256,"push":true})");
@@ -203,7 +203,7 @@ TEST_F(Links, an_attempt_is_held_until_its_result_is_acknowledged) {
   EXPECT_EQ(node_.heard("report", 2), R"({"results":[{"attempt":"3-1-7","verdict":"passed"}]})");
 }
 
-TEST_F(Links, a_result_that_is_refused_does_not_take_others_along) {
+TEST_F(Links, a_refused_result_does_not_affect_the_other_results) {
   node_.refuse("report", "invalid_argument");
   node_.refuse("report", "invalid_argument");
   ASSERT_EQ(start(), Status());
@@ -213,7 +213,7 @@ TEST_F(Links, a_result_that_is_refused_does_not_take_others_along) {
   EXPECT_EQ(node_.heard("report", 3), R"({"results":[{"attempt":"3-2-7","verdict":"passed"}]})");
 }
 
-TEST_F(Links, an_attempt_that_was_stopped_on_its_way_does_not_begin) {
+TEST_F(Links, an_attempt_that_is_cancelled_before_it_arrives_does_not_start) {
   ASSERT_EQ(start(), Status());
   (void)node_.heard("next");
   node_.plan("beat", R"({"stop":["3-1-7"]})");
@@ -221,7 +221,7 @@ TEST_F(Links, an_attempt_that_was_stopped_on_its_way_does_not_begin) {
   EXPECT_EQ(lease({"3-1-7", "3-2-7"}), Attempts{"3-2-7"});
 }
 
-TEST_F(Links, an_attempt_that_does_not_count_any_more_is_stopped) {
+TEST_F(Links, a_superseded_attempt_is_stopped) {
   ASSERT_EQ(start(), Status());
   (void)lease({"3-1-7"});
   node_.plan("beat", R"({"stop":["3-1-7"]})");
@@ -235,7 +235,7 @@ TEST_F(Links, a_worker_that_the_cluster_has_forgotten_registers_again) {
   EXPECT_EQ(link_->failure(), Status());
 }
 
-TEST_F(Links, a_worker_that_drains_names_what_it_holds_and_takes_no_more) {
+TEST_F(Links, a_draining_worker_reports_its_leases_and_accepts_no_new_tasks) {
   ASSERT_EQ(start(), Status());
   (void)lease({"3-1-7"});
   link_->drain();

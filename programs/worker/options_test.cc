@@ -6,7 +6,7 @@
 namespace quorate::cli {
 namespace {
 
-TEST(test_options, our_flags_are_taken_and_the_rest_is_passed_on) {
+TEST(test_options, known_flags_are_consumed_and_the_rest_is_passed_on) {
   const Result<TestOptions> options = parse_test_options(
       "pytest", {"-k", "a or b", "-j4", "--retries=2", "tests", "-x", "--junitxml", "r.xml",
                  "--timeout", "1500ms", "--cov=src", "--", "--html"});
@@ -33,7 +33,7 @@ TEST(test_options, a_wrong_value_names_its_flag) {
   }
 }
 
-TEST(test_options, last_failed_is_not_remembered) {
+TEST(test_options, the_last_failed_flag_is_not_saved_with_the_command_line) {
   const Result<TestOptions> options = parse_test_options("ctest", {"b", "--lf", "-j2"});
   ASSERT_TRUE(options.ok());
   EXPECT_TRUE(options->last_failed);

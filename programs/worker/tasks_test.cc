@@ -39,7 +39,7 @@ runner::Command full_command() {
   return command;
 }
 
-TEST(payload, survives_the_way_to_the_worker) {
+TEST(payload, round_trips_through_its_encoding) {
   Payload payload;
   payload.command = payload.program = full_command();
   payload.case_name = "Suite.name";
@@ -67,7 +67,7 @@ TEST(payload, survives_the_way_to_the_worker) {
   EXPECT_EQ(to_json(*read), to_json(payload));
 }
 
-TEST(payload, a_person_can_write_one) {
+TEST(payload, a_handwritten_payload_is_accepted) {
   const Result<Payload> shell = read_payload(R"({"command": "make check | tail"})");
   ASSERT_TRUE(shell.ok());
   EXPECT_EQ(shell->command.words, (std::vector<std::string>{"sh", "-c", "make check | tail"}));
@@ -103,7 +103,7 @@ TEST(payload, nested_and_repeated_fields_are_checked) {
   EXPECT_FALSE(read_shared(R"({"setup": {"command": ["make"]}})").ok());
 }
 
-TEST(packed, everything_fits_and_short_texts_stay_readable) {
+TEST(packed_output, long_output_is_compressed_or_truncated_and_short_output_stays_plain) {
   EXPECT_EQ(pack("short"), "short");
   const std::string lines(1'000'000, 'x');
   EXPECT_LT(pack(lines).size(), 10'000U);
@@ -123,7 +123,7 @@ TEST(packed, everything_fits_and_short_texts_stay_readable) {
   EXPECT_LT(unpack(packed.substr(0, 100)).size(), 200U) << "a cut text gives what there is";
 }
 
-TEST(records, outcomes_survive_outputs_that_do_not_fit) {
+TEST(records, outcomes_are_kept_when_the_output_is_too_large) {
   std::vector<runner::Record> records(3'000);
   Prng prng(testing::seed(7));
   for (size_t at = 0; at < records.size(); ++at) {
@@ -144,7 +144,7 @@ TEST(records, outcomes_survive_outputs_that_do_not_fit) {
   EXPECT_LT(read[2'999].report().output.size(), records[2'999].report().output.size());
 }
 
-TEST(records, a_failure_keeps_its_text_among_more_tests_than_fit) {
+TEST(records, a_failure_keeps_its_output_when_the_results_exceed_the_size_limit) {
   std::vector<runner::Record> records(10'000, {"", std::vector<runner::Attempt>(1), true});
   Prng prng(testing::seed(8));
   for (runner::Record& record : records) {
@@ -175,7 +175,7 @@ TEST(records, a_test_may_write_any_bytes) {
   EXPECT_EQ(found[1].attempts.at(0).report.output, "caf\xe9");
 }
 
-TEST(texts, a_message_keeps_the_place_and_the_lines_below) {
+TEST(failure_message, a_failure_message_round_trips_with_its_location_and_details) {
   runner::Report report;
   report.place = "a_test.cc:12";
   report.message = "expected 1, found 2";
@@ -203,7 +203,7 @@ runner::TaskUpdate task_in(const std::string& text) {
   return update_of(read_json<verbs::TaskView>(text));
 }
 
-TEST(reading, a_task_that_failed_on_one_worker_and_passed_on_another) {
+TEST(task_results, a_flaky_task_is_decoded_with_its_attempts_on_other_workers) {
   const runner::TaskUpdate update = task_in(R"({"task": 17, "name": "a", "state": "ended",
       "flaky": true, "tries": 3, "sequence": 99, "worker": "b", "attempt": "3-17-90",
       "verdict": "passed", "duration_ms": 12, "code": 0, "others": [
@@ -219,7 +219,7 @@ TEST(reading, a_task_that_failed_on_one_worker_and_passed_on_another) {
   EXPECT_TRUE(is_failure(task_in(R"({"state": "ended", "verdict": "not_run"})").report->outcome));
 }
 
-TEST(reading, a_result_survives_the_journal) {
+TEST(task_results, a_result_survives_the_journal) {
   TaskResult result;
   result.attempt = "3-17-4711";
   result.outcome = Outcome::kTimedOut;
@@ -238,7 +238,7 @@ TEST(reading, a_result_survives_the_journal) {
   EXPECT_EQ(read.output_size, result.output_size);
 }
 
-TEST(frames, separate_the_streams_however_the_bytes_arrive) {
+TEST(frames, stdout_and_stderr_are_separated_however_the_bytes_are_chunked) {
   const std::string bytes = std::string("\1\3\0\0\0out\2\2\0\0\0er\1\1\0\0\0!", 21);
   for (const size_t piece : {size_t{1}, size_t{4}, bytes.size()}) {
     std::string out;
@@ -291,13 +291,13 @@ TEST(bundle, a_file_list_of_a_newer_format_is_refused) {
 }
 
 // Editors and builds may replace files while the project is being listed.
-TEST(project_files, a_file_that_has_gone_takes_no_room) {
+TEST(project_files, a_deleted_file_does_not_count_towards_the_size) {
   const BundleFile gone = describe("/no/such/file");
   EXPECT_EQ(gone.size, 0u);
   EXPECT_TRUE(gone.link.empty() && gone.digest.empty()) << "list_project() leaves it out";
 }
 
-TEST(project_files, a_folder_that_vanishes_takes_no_others_with_it) {
+TEST(project_files, a_folder_that_vanishes_does_not_hide_other_folders) {
   namespace fs = std::filesystem;
   const fs::path before = fs::current_path();
   const fs::path project = fs::path(::testing::TempDir()) / ("project-" + std::to_string(getpid()));
@@ -350,7 +350,7 @@ TEST(file_sender, a_suspended_worker_delays_the_end_of_a_run_by_seconds) {
 }
 
 // A server that runs alongside the tests may write its log into the project.
-TEST(file_sender, sends_a_file_that_grows_as_it_was_listed) {
+TEST(file_sender, a_growing_file_is_sent_with_the_size_it_had_when_listed) {
   const KeyedServer server([](const std::string&) { return "key"; });
   const testing::Listener worker;
   const std::string file = ::testing::TempDir() + "quorate_log_" + std::to_string(getpid());
@@ -375,7 +375,7 @@ TEST(file_sender, sends_a_file_that_grows_as_it_was_listed) {
   std::filesystem::remove(file + ".1");
 }
 
-TEST(file_sender, looks_at_the_files_again_after_a_worker_has_refused_one) {
+TEST(file_sender, rescans_the_files_after_a_worker_has_refused_one) {
   const KeyedServer server([](const std::string&) { return "key"; });
   const testing::Listener worker;
   const std::string file = ::testing::TempDir() + "quorate_file_sender";

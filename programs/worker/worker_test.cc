@@ -78,7 +78,7 @@ TEST(job, a_crash_in_a_batch_marks_one_test_and_the_rest_runs_again) {
   EXPECT_TRUE(job.take_results({}, 0).empty()) << "each result is reported once";
 }
 
-TEST(job, a_payload_that_makes_no_sense_fails_its_task_alone) {
+TEST(job, a_malformed_payload_fails_only_its_own_task) {
   Job job({}, {lease(1, "make"), lease(2, R"({"command": ["true"]})")}, {});
   const std::optional<Process> process = job.next_process();
   ASSERT_TRUE(process && process->kind == Kind::kCommand);
@@ -116,7 +116,7 @@ TaskResult result_of_first(Job job, const End& end) {
   return job.take_results(now, 0).at(0);
 }
 
-TEST(job, one_command_has_the_result_that_the_planner_would_give_it) {
+TEST(job, a_single_command_gets_the_same_result_as_through_the_planner) {
   std::vector<End> ends = {{}, {{}, Outcome::kFailed}, {{}, Outcome::kSkipped}};
   ends.push_back({.result = {}, .ending = {.signal = 9}});
   ends.push_back({.result = {}, .ending = {.timed_out = true}});
@@ -139,7 +139,7 @@ TEST(job, one_command_has_the_result_that_the_planner_would_give_it) {
   }
 }
 
-TEST(job, one_command_that_is_refused_or_stopped_does_not_start) {
+TEST(job, a_single_command_that_is_refused_or_stopped_does_not_start) {
   Job refused({}, {lease(1, R"({"command": ["a"]})")}, {});
   refused.refuse("no room");
   Job stopped({}, {lease(1, R"({"command": ["a"]})")}, {});
@@ -159,7 +159,7 @@ TEST(job, a_task_without_a_program_to_run_fails) {
   }
 }
 
-TEST(job, a_process_gets_what_the_run_shares_and_what_its_task_adds) {
+TEST(job, a_process_gets_the_shared_settings_of_the_run_plus_those_of_its_task) {
   tasks::Shared shared;
   shared.folder = "/src";
   shared.environment = {"A=run", "B=run"};
@@ -216,7 +216,7 @@ TEST(job, tests_of_pytest_are_reported_one_by_one) {
   EXPECT_EQ(outcomes(job.take_results({}, 0)), "3-2-50 failed; ");
 }
 
-TEST(job, a_result_that_nobody_wants_is_not_reported) {
+TEST(job, the_result_of_a_cancelled_task_is_not_reported) {
   Job job({}, {gtest_case(1), gtest_case(2)}, {});
   const std::optional<Process> process = job.next_process();
   EXPECT_FALSE(job.forget("3-1-50")) << "the other test still counts";
@@ -243,7 +243,7 @@ class Folder {
   std::filesystem::path path_;
 };
 
-TEST(journal, a_killed_worker_reports_what_it_had_finished_and_what_it_lost) {
+TEST(journal, a_killed_worker_reports_its_finished_and_lost_tasks_after_a_restart) {
   const Folder folder;
   const std::string path = folder / "journal";
   {
@@ -282,7 +282,7 @@ TEST(outputs, a_reader_needs_the_key_and_sees_the_end) {
   EXPECT_TRUE(last->is_last);
 }
 
-TEST(outputs, an_output_that_is_too_long_ends_and_has_no_gap) {
+TEST(outputs, an_output_that_is_too_long_is_truncated_without_a_gap) {
   const Folder folder;
   Outputs outputs(folder / "output", 1'000);
   outputs.open("3-50", "k", false);
@@ -309,7 +309,7 @@ TEST(outputs, an_output_ends_where_the_disk_was_full) {
   EXPECT_EQ(outputs.read("3-50", "k", 0)->bytes, std::string(1'000, 'a'));
 }
 
-TEST(outputs, the_oldest_go_when_the_room_is_used_up) {
+TEST(outputs, the_oldest_outputs_are_deleted_at_the_size_limit) {
   const Folder folder;
   Outputs outputs(folder / "output", 1'000);
   for (int batch = 0; batch < 20; ++batch) {
@@ -347,7 +347,7 @@ TEST(inputs, a_run_whose_files_cannot_be_written_does_not_wait_for_them) {
   EXPECT_FALSE(inputs.is_wanted("7"));
 }
 
-TEST(inputs, a_file_that_always_changes_is_named_and_ends_the_wait) {
+TEST(inputs, a_file_that_keeps_changing_fails_the_wait_with_its_name) {
   const std::string folder = ::testing::TempDir() + "inputs-changes-" + std::to_string(getpid());
   Inputs inputs(folder, 1'000'000);
   (void)inputs.find("7", "key");
@@ -426,7 +426,7 @@ TEST(inputs, files_that_another_run_waits_for_are_not_removed) {
   std::filesystem::remove_all(folder);
 }
 
-TEST(inputs, nothing_is_created_through_a_link) {
+TEST(inputs, no_file_is_created_through_a_symlink) {
   const Folder folder;
   std::filesystem::create_directories(folder / "outside");
   Inputs inputs(folder / "files", 1'000);

@@ -21,7 +21,7 @@ namespace {
 
 static_assert(std::endian::native == std::endian::little, "fixed integers are copied as they lie");
 
-TEST(codec, what_is_written_is_read_back) {
+TEST(codec, values_round_trip_through_their_encoding) {
   std::string out;
   Writer writer(out);
   writer.u8(200);
@@ -44,7 +44,7 @@ TEST(codec, what_is_written_is_read_back) {
   EXPECT_TRUE(reader.done());
 }
 
-TEST(codec, a_short_writer_writes_the_same_bytes) {
+TEST(codec, the_fixed_size_writer_produces_the_same_bytes_as_the_general_writer) {
   const auto write = [](auto& to, uint64_t value) {
     to.u8(7);
     to.u16(65000);
@@ -67,7 +67,7 @@ TEST(codec, a_short_writer_writes_the_same_bytes) {
   EXPECT_EQ(out, "before" + expected);
 }
 
-TEST(codec, varints_of_every_length_survive) {
+TEST(codec, varints_of_every_length_round_trip) {
   for (int bit = 0; bit < 64; ++bit) {
     for (const uint64_t value : {uint64_t{1} << bit, (uint64_t{1} << bit) - 1}) {
       std::string out;
@@ -84,7 +84,7 @@ struct BadVarint {
   const char* why;
 };
 
-TEST(codec, a_bad_varint_fails_for_good) {
+TEST(codec, a_bad_varint_fails_all_later_reads) {
   const BadVarint rows[] = {
       {"", "nothing there"},
       {"\x80", "cut short"},
@@ -131,7 +131,7 @@ TEST(codec, an_id_wider_than_its_type_is_refused) {
   EXPECT_FALSE(reader.ok());
 }
 
-TEST(crc, both_ways_agree_with_the_published_values) {
+TEST(crc, hardware_and_software_crc_match_the_published_values) {
   EXPECT_EQ(crc32c("123456789"), 0xe3069283u);
   EXPECT_EQ(crc32c(std::string(32, '\0')), 0x8a9136aau);
   Prng prng(1);
@@ -145,7 +145,7 @@ TEST(crc, both_ways_agree_with_the_published_values) {
   }
 }
 
-TEST(hash, crc16_of_any_length_is_that_of_its_bytes_one_by_one) {
+TEST(hash, crc16_matches_the_bytewise_reference_for_any_length) {
   Prng prng(3);
   std::string bytes;
   uint16_t expected = 0;
@@ -168,7 +168,7 @@ TEST(hash, slots_are_those_of_redis_cluster) {
   EXPECT_EQ(slot_of("foo{bar}{zap}"), crc16("bar") % kSlots);
 }
 
-TEST(hash, each_slot_lies_in_the_range_of_its_share) {
+TEST(hash, each_slot_lies_in_the_range_of_its_partition) {
   for (const uint32_t shares : {1u, 2u, 3u, 7u, 12u, 1'000u, kSlots - 1, kSlots}) {
     EXPECT_EQ(first_slot_of(0, shares), 0u);
     EXPECT_EQ(first_slot_of(shares, shares), kSlots);
@@ -180,7 +180,7 @@ TEST(hash, each_slot_lies_in_the_range_of_its_share) {
   }
 }
 
-TEST(hash, every_byte_and_the_length_count) {
+TEST(hash, the_hash_depends_on_every_byte_and_on_the_length) {
   std::set<uint64_t> seen;
   for (size_t size = 0; size < 40; ++size) {
     EXPECT_TRUE(seen.insert(hash64(std::string(size, '\0'))).second);
@@ -193,7 +193,7 @@ TEST(hash, every_byte_and_the_length_count) {
 }
 
 // Replicas that run different releases compare their digests, so the hash must never change.
-TEST(hash, its_values_are_fixed) {
+TEST(hash, hash_values_never_change) {
   std::string bytes;
   uint64_t all = 0;
   for (size_t size = 0; size < 100; ++size) {
@@ -217,7 +217,7 @@ TEST(prng, the_same_seed_gives_the_same_run) {
   }
 }
 
-TEST(status, each_code_has_its_row_and_its_own_name) {
+TEST(status, each_code_has_a_table_row_and_a_unique_name) {
   std::set<std::string_view> names;
   for (const CodeRow& row : code_table()) {
     EXPECT_EQ(&row_of(row.code), &row);
@@ -228,7 +228,7 @@ TEST(status, each_code_has_its_row_and_its_own_name) {
   EXPECT_EQ(Status(Code::kTimeout, "too slow").to_string(), "timeout: too slow");
 }
 
-TEST(status, each_reason_has_its_row_and_its_own_name) {
+TEST(status, each_reason_has_a_table_row_and_a_unique_name) {
   for (const ReasonRow& row : reason_table()) {
     EXPECT_EQ(&row_of(row.reason), &row);
     EXPECT_EQ(reason_named(row.name), row.reason);
@@ -253,7 +253,7 @@ TEST(text, the_closest_word_is_found_if_any_is_close) {
   EXPECT_EQ(closest("xyzzy", {"server", "dev"}), "");
 }
 
-TEST(text, what_needs_a_look_is_found_at_every_place) {
+TEST(text, invalid_utf8_is_detected_at_every_offset) {
   const std::pair<std::string, bool> rows[] = {
       {"\x1f", true}, {"\"", true}, {"\xff", false}, {"\xc3\xbc", true}, {"\xc3", false}};
   for (size_t at = 0; at < 20; ++at) {
@@ -269,7 +269,7 @@ TEST(text, what_needs_a_look_is_found_at_every_place) {
   EXPECT_TRUE(is_plain_text(std::string(100, '"')));
 }
 
-TEST(text, what_json_escapes_ends_a_run) {
+TEST(text, an_unescaped_run_ends_at_the_first_byte_that_json_escapes) {
   for (const char odd : {'\x1f', '"', '\\', '\0'}) {
     for (size_t at = 0; at < 20; ++at) {
       const std::string text = std::string(at, '\xc3') + odd + std::string(19 - at, 'x');
@@ -279,7 +279,7 @@ TEST(text, what_json_escapes_ends_a_run) {
   EXPECT_EQ(unescaped_run("whole words, and some more"), 26u);
 }
 
-TEST(text, a_long_part_leaves_room_behind_it) {
+TEST(text, appending_a_long_part_reserves_spare_capacity) {
   std::string text = "begin ";
   append_part(std::string(1 << 20, 'x'), text);
   const char* const place = text.data();
@@ -307,7 +307,7 @@ TEST(function, small_and_large_captures_are_called_moved_and_destroyed_once) {
   EXPECT_EQ(counter.use_count(), 1);
 }
 
-TEST(text, a_whole_number_is_one_that_fits_or_none) {
+TEST(text, an_integer_is_parsed_only_if_it_is_valid_and_in_range) {
   const std::pair<const char*, bool> rows[] = {{"0", true},
                                                {"18446744073709551615", true},
                                                {"18446744073709551616", false},

@@ -20,7 +20,7 @@ Caller ada() {
            {kKv, false, 0, "\xff\xff", rights::kRead}}};
 }
 
-TEST(caller, rights_hold_for_names_with_the_prefix_in_their_scope) {
+TEST(caller, a_grant_applies_to_the_names_with_its_prefix_in_its_scope) {
   const struct {
     uint8_t wanted;
     Caller::Place place;
@@ -45,7 +45,7 @@ TEST(caller, rights_hold_for_names_with_the_prefix_in_their_scope) {
   }
 }
 
-TEST(caller, a_range_is_allowed_when_every_name_of_it_is) {
+TEST(caller, a_range_is_allowed_only_if_every_name_in_it_is_allowed) {
   const struct {
     std::string_view begin;
     std::string_view end;
@@ -77,7 +77,7 @@ TEST(caller, a_grant_is_kept_only_if_another_one_is_at_least_as_wide) {
   EXPECT_FALSE(keeps({kKv, false, 7, "ab", rights::kRead, rights::kDangerous}));
 }
 
-TEST(caller, only_an_admin_of_every_service_and_name_administers) {
+TEST(caller, a_cluster_admin_needs_admin_rights_for_every_service_and_name) {
   EXPECT_FALSE(ada().administers());
   EXPECT_FALSE(Caller("bob", {{0, true, 0, "x", rights::kAll}}).administers());
   EXPECT_FALSE(Caller("bob", {{kKv, true, 0, "", rights::kAll}}).administers());

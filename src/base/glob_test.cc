@@ -77,7 +77,7 @@ bool matches_slowly(std::string_view pattern, std::string_view text) {
          matches_slowly(pattern.substr(1), text.substr(1));
 }
 
-TEST(glob, long_patterns_are_no_different) {
+TEST(glob, long_patterns_match_like_short_ones) {
   Prng prng(5);
   int matched = 0;
   for (int round = 0; round < 500; ++round) {

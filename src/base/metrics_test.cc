@@ -13,7 +13,7 @@
 namespace quorate {
 namespace {
 
-TEST(histogram, quantiles_are_within_a_thirty_second_of_the_sorted_truth) {
+TEST(histogram, quantiles_are_accurate_to_one_part_in_32) {
   Prng prng(3);
   Histogram histogram;
   std::vector<uint64_t> values;
@@ -34,7 +34,7 @@ TEST(histogram, quantiles_are_within_a_thirty_second_of_the_sorted_truth) {
   EXPECT_EQ(histogram.quantile(1'000'000), values.back());
 }
 
-TEST(histogram, what_came_since_an_earlier_copy_and_the_way_to_another_process) {
+TEST(histogram, the_difference_from_an_earlier_copy_can_be_computed_and_exported) {
   Prng prng(5);
   Histogram histogram;
   histogram.record_many(7'000'000, 1'000);
@@ -58,7 +58,7 @@ TEST(histogram, what_came_since_an_earlier_copy_and_the_way_to_another_process) 
   EXPECT_EQ(copy.count(), 500u);
 }
 
-TEST(histogram, small_values_are_exact_and_nothing_gives_zero) {
+TEST(histogram, small_values_are_exact_and_an_empty_histogram_gives_zero) {
   Histogram histogram;
   EXPECT_EQ(histogram.quantile(500'000), 0u);
   EXPECT_EQ(histogram.min(), 0u);
@@ -97,7 +97,7 @@ TEST(histogram, a_value_beyond_the_range_still_counts) {
   EXPECT_EQ(histogram.count_below_power(Histogram::kSubBits), 1u);
 }
 
-TEST(metrics, the_text_is_exactly_this) {
+TEST(metrics, the_exposition_matches_the_expected_text) {
   Metrics metrics;
   metrics.counter("quorate_http_requests_total", "Requests.", {{"verb", "put"}}).add(3);
   metrics.counter("quorate_http_requests_total", "Ignored.", {{"verb", "a\"b\\c\nd"}}).add();

@@ -32,7 +32,7 @@ class Files : public ::testing::Test {
   const std::string path_;
 };
 
-TEST_F(Files, what_was_written_is_read) {
+TEST_F(Files, a_written_file_is_read_back) {
   const std::string bytes = std::string(200'000, 'x') + '\0' + "end";
   store(bytes);
   EXPECT_EQ(*read_file(path_), bytes);
@@ -40,14 +40,14 @@ TEST_F(Files, what_was_written_is_read) {
   EXPECT_EQ(*read_file(path_), "");
 }
 
-TEST_F(Files, lines_are_read_with_and_without_a_last_end) {
+TEST_F(Files, lines_are_read_with_and_without_a_final_newline) {
   store("one\n\nthree\n");
   EXPECT_EQ(lines(), "one||three|");
   store("one\ntwo");
   EXPECT_EQ(lines(), "one|two|");
 }
 
-TEST_F(Files, a_directory_is_no_empty_file) {
+TEST_F(Files, reading_a_directory_is_an_error) {
   const std::string directory = ::testing::TempDir();
   EXPECT_EQ(read_file(directory).status().code(), Code::kNotFound);
   EXPECT_EQ(check_readable(directory).code(), Code::kNotFound);
@@ -59,7 +59,7 @@ TEST_F(Files, a_directory_is_no_empty_file) {
             "cannot read " + path_ + ": No such file or directory");
 }
 
-TEST_F(Files, a_full_disk_is_weather) {
+TEST_F(Files, a_full_disk_is_an_environment_error) {
   const Result<File> file = create_file("/dev/full");
   ASSERT_TRUE(file.ok());
   const std::string much(1'000'000, 'x');

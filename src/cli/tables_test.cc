@@ -30,7 +30,7 @@ TEST(table, characters_are_counted_and_not_their_bytes) {
   EXPECT_EQ(table({{"\xc3\xa4", "b"}, {"cc", "d"}}), "\xc3\xa4   b\ncc  d\n");
 }
 
-TEST(requests, spans_have_at_most_two_units) {
+TEST(requests, durations_are_printed_with_at_most_two_units) {
   const std::pair<uint64_t, const char*> rows[] = {
       {0, "0 s"},         {4'200, "4200 ms"},      {30'000, "30 s"},
       {300'000, "5 min"}, {605'400, "10 min 5 s"}, {5'400'000, "1 h 30 min"},
@@ -50,7 +50,7 @@ TEST(wrap, texts_are_broken_into_lines_of_80_columns) {
   EXPECT_EQ(explained("  --long", "text", 8), "  --long\n        text\n");
 }
 
-TEST(table, columns_go_in_their_order_until_a_line_fits) {
+TEST(table, columns_are_dropped_in_priority_order_until_a_line_fits) {
   const std::vector<std::vector<std::string>> rows = {{"node", "log", "cpu", "sent"},
                                                       {"1", "20k", "7%", "1000k"}};
   const std::string_view first_to_go[] = {"sent", "log"};
@@ -60,7 +60,7 @@ TEST(table, columns_go_in_their_order_until_a_line_fits) {
   EXPECT_EQ(table(narrowed(rows, first_to_go, 3)), "node  cpu\n1     7%\n");
 }
 
-TEST(table, no_cell_speaks_to_the_terminal) {
+TEST(table, a_cell_cannot_send_control_characters_to_the_terminal) {
   EXPECT_EQ(shown("a\tb\x1b[31m\x7f"), "a\\x09b\\x1b[31m\\x7f");
   EXPECT_EQ(shown("na\xc3\xafve"), "na\xc3\xafve");
   EXPECT_EQ(table({{"\n", "b"}, {"cccccc", "d"}}), "\\x0a    b\ncccccc  d\n");

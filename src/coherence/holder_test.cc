@@ -107,7 +107,7 @@ std::string act(OneLine& line, const std::string& event) {
   return "";
 }
 
-TEST(holder, follows_the_transition_table) {
+TEST(cache_holder, follows_the_transition_table) {
   constexpr Cell kTable[] = {
       {'I', "read", "get", 'W'},
       {'W', "read", "wait", 'W'},
@@ -137,14 +137,14 @@ TEST(holder, follows_the_transition_table) {
   }
 }
 
-TEST(holder, keeps_no_answer_of_the_session_before_the_one_that_has_begun) {
+TEST(cache_holder, a_response_from_a_previous_session_is_not_cached) {
   OneLine line('W');
   act(line, "new session");
   EXPECT_EQ(line.fill(kSession), "serve 1");
   EXPECT_EQ(line.state(), 'I');
 }
 
-TEST(holder, serves_who_joined_a_request_only_with_an_answer_that_holds_now) {
+TEST(cache_holder, a_coalesced_read_is_retried_if_the_response_was_invalidated) {
   OneLine line('W');
   EXPECT_EQ(line.read(), "wait");
   EXPECT_EQ(line.fill(kSession), "serve 2");
@@ -154,14 +154,14 @@ TEST(holder, serves_who_joined_a_request_only_with_an_answer_that_holds_now) {
   EXPECT_EQ(late.fill(kSession), "serve 1, again 1");
 }
 
-TEST(holder, counts_a_lease_from_the_renewal_and_ends_it_early) {
+TEST(cache_holder, a_lease_counts_from_the_renewal_request_and_expires_early) {
   OneLine line('S');
   line.now = line.now + kLease * 9 / 10 - Duration::micros(1);
   EXPECT_TRUE(line.holder.holds(kLine, line.now));
   EXPECT_FALSE(line.holder.holds(kLine, line.now + Duration::micros(1)));
 }
 
-TEST(holder, serves_its_lines_again_after_a_pause_that_nobody_noticed) {
+TEST(cache_holder, cached_values_are_served_again_when_the_same_session_is_renewed_after_a_pause) {
   OneLine line('S');
   line.now = line.now + Duration::seconds(10);
   EXPECT_FALSE(line.holder.holds(kLine, line.now));
@@ -169,20 +169,20 @@ TEST(holder, serves_its_lines_again_after_a_pause_that_nobody_noticed) {
   EXPECT_TRUE(line.holder.holds(kLine, line.now));
 }
 
-TEST(holder, ignores_a_lease_that_was_overtaken) {
+TEST(cache_holder, ignores_a_lease_grant_that_arrives_out_of_order) {
   OneLine line('S');
   line.holder.renewing(kHome, line.now - Duration::millis(20));
   line.holder.granted(kHome, {line.now - Duration::millis(20), kSession - 1, kLease});
   EXPECT_TRUE(line.holder.holds(kLine, line.now));
 }
 
-TEST(holder, ignores_a_lease_that_was_granted_to_the_process_before_it) {
+TEST(cache_holder, ignores_a_lease_that_was_granted_to_the_process_before_it) {
   OneLine line('S');
   line.holder.granted(kHome, {line.now + Duration::seconds(3'600), kSession, kLease});
   EXPECT_FALSE(line.holder.holds(kLine, line.now + Duration::seconds(3'600)));
 }
 
-TEST(holder, counts_the_lines_that_may_be_served) {
+TEST(cache_holder, counts_the_cache_lines_that_may_be_served) {
   OneLine line('S');
   EXPECT_EQ(line.holder.stats(line.now).at(0).shared, 1u);
   EXPECT_EQ(line.holder.stats(line.now + kLease).at(0).shared, 0u);
@@ -191,7 +191,7 @@ TEST(holder, counts_the_lines_that_may_be_served) {
   EXPECT_EQ(line.holder.stats(line.now).at(0).entries, 1u);
 }
 
-TEST(holder, counts_the_messages_about_each_region) {
+TEST(cache_holder, counts_the_messages_about_each_region) {
   OneLine line('S');
   const auto messages = [&line](uint32_t region) {
     const auto all = line.holder.stats(line.now);
@@ -211,7 +211,7 @@ TEST(holder, counts_the_messages_about_each_region) {
   EXPECT_EQ(messages(0), 4u);
 }
 
-TEST(holder, sends_no_messages_to_its_own_node) {
+TEST(cache_holder, sends_no_messages_to_its_own_node) {
   Holder holder(kHome);
   const Holder::Miss miss = holder.miss(OneLine::kAsked, 1, at(1));
   (void)holder.filled(miss.request, kHome, {.keep = true}, "a", at(1));
@@ -219,7 +219,7 @@ TEST(holder, sends_no_messages_to_its_own_node) {
   EXPECT_EQ(holder.stats(at(1)).at(0).messages, 0u);
 }
 
-TEST(holder, ends_a_line_before_its_key_ends) {
+TEST(cache_holder, a_cache_line_expires_before_its_key_does) {
   OneLine line('I');
   const Holder::Miss miss = line.holder.miss(OneLine::kAsked, 1, line.now);
   (void)line.holder.filled(miss.request, kHome,
@@ -229,7 +229,7 @@ TEST(holder, ends_a_line_before_its_key_ends) {
   EXPECT_FALSE(line.holder.holds(kLine, line.now + Duration::millis(75)));
 }
 
-TEST(holder, drops_a_whole_group_and_what_is_on_its_way_from_there) {
+TEST(cache_holder, invalidating_a_group_drops_its_cache_lines_and_its_responses_in_flight) {
   OneLine line('S');
   line.holder.invalidate(kHome, {.number = 2, .group = GroupId(2), .everything = true});
   EXPECT_TRUE(line.holder.holds(kLine, line.now));
@@ -241,7 +241,7 @@ TEST(holder, drops_a_whole_group_and_what_is_on_its_way_from_there) {
   EXPECT_EQ(asked.state(), 'I');
 }
 
-TEST(holder, tells_two_queries_with_one_line_apart) {
+TEST(cache_holder, distinguishes_two_queries_that_map_to_the_same_cache_line) {
   OneLine line('S');
   Holder::Asked other = OneLine::kAsked;
   other.query = "get j";
@@ -256,7 +256,7 @@ TEST(holder, tells_two_queries_with_one_line_apart) {
   EXPECT_FALSE(line.holder.holds(kLine, line.now));
 }
 
-TEST(holder, renews_the_leases_of_lines_that_are_read) {
+TEST(cache_holder, renews_the_leases_of_cache_lines_that_are_read) {
   OneLine line('S');
   EXPECT_EQ(line.holder.take_renewals(line.now), std::vector<NodeId>{kHome});
   for (int beat = 0; beat < 1'000; ++beat) {

@@ -48,7 +48,7 @@ class HomeStoreTest : public ::testing::Test {
   uint64_t number = 0;  // the number of the last change
 };
 
-TEST_F(HomeStoreTest, a_value_is_there_until_it_is_removed_or_ends) {
+TEST_F(HomeStoreTest, a_value_stays_until_it_is_removed_or_expires) {
   EXPECT_EQ(get(), "unknown");
   EXPECT_EQ(say({.verb = Verb::kPut, .value = "1"}), "done");
   EXPECT_EQ(get(), "value 1");
@@ -61,7 +61,7 @@ TEST_F(HomeStoreTest, a_value_is_there_until_it_is_removed_or_ends) {
   EXPECT_EQ(get(), "unknown");
 }
 
-TEST_F(HomeStoreTest, conditions_go_by_numbers_that_never_come_back) {
+TEST_F(HomeStoreTest, conditions_compare_versions_that_are_never_reused) {
   EXPECT_EQ(say({.verb = Verb::kPut, .value = "1", .condition = Condition::kAbsent}), "done");
   const uint64_t first = number;
   EXPECT_GE(first, 100u);
@@ -78,7 +78,7 @@ TEST_F(HomeStoreTest, conditions_go_by_numbers_that_never_come_back) {
   EXPECT_EQ(get(), "value 3");
 }
 
-TEST_F(HomeStoreTest, one_client_at_a_time_has_a_claim) {
+TEST_F(HomeStoreTest, only_one_client_at_a_time_may_claim_a_key_for_loading) {
   const Request claim{.verb = Verb::kClaim, .ttl = Duration::seconds(5), .waits = true};
   EXPECT_EQ(say(claim), "done");
   const uint64_t first = number;
@@ -97,7 +97,7 @@ TEST_F(HomeStoreTest, one_client_at_a_time_has_a_claim) {
   EXPECT_EQ(get(), "value new");
 }
 
-TEST_F(HomeStoreTest, a_write_ends_a_claim) {
+TEST_F(HomeStoreTest, a_write_cancels_the_claim_to_load_its_key) {
   EXPECT_EQ(say({.verb = Verb::kLoad, .ttl = Duration::seconds(5)}), "done");
   const uint64_t claim = number;
   EXPECT_EQ(get(), "absent") << "who loads knows that there is no value";
@@ -109,7 +109,7 @@ TEST_F(HomeStoreTest, a_write_ends_a_claim) {
   EXPECT_EQ(get(), "value new");
 }
 
-TEST_F(HomeStoreTest, whoever_seizes_a_key_has_dropped_its_value) {
+TEST_F(HomeStoreTest, claiming_a_key_for_a_write_drops_its_cached_value) {
   EXPECT_EQ(say({.verb = Verb::kPut, .value = "1"}), "done");
   EXPECT_EQ(say({.verb = Verb::kSeize, .ttl = Duration::seconds(5), .waits = true}), "done");
   EXPECT_EQ(get(), "claimed");
@@ -151,7 +151,7 @@ TEST_F(HomeStoreTest, dirty_values_stay_until_they_are_saved) {
   ASSERT_EQ(store.take_unsaved(7, now, 10).size(), 1u);
 }
 
-TEST_F(HomeStoreTest, what_could_not_be_saved_is_given_out_again) {
+TEST_F(HomeStoreTest, a_dirty_value_is_flushed_again_after_a_failed_save) {
   EXPECT_EQ(say({.verb = Verb::kPut, .value = "1", .unsaved_of = "r"}), "done");
   const std::vector<HomeStore::Unsaved> writes = store.take_unsaved(7, now, 10);
   ASSERT_EQ(writes.size(), 1u);
@@ -163,7 +163,7 @@ TEST_F(HomeStoreTest, what_could_not_be_saved_is_given_out_again) {
   EXPECT_EQ(stats().modified, 1u) << "the answer to an attempt that is over";
 }
 
-TEST_F(HomeStoreTest, a_group_that_is_handed_over_is_saved_at_once_and_takes_no_further_writes) {
+TEST_F(HomeStoreTest, a_leadership_transfer_flushes_the_group_and_blocks_further_writes) {
   EXPECT_EQ(say({.verb = Verb::kPut, .value = "1", .unsaved_of = "r"}), "done");
   EXPECT_EQ(store.unsaved(kHomeGroup), 1u);
   store.hand_over(kHomeGroup, true);
@@ -195,7 +195,7 @@ TEST_F(HomeStoreTest, a_retry_is_refused_if_the_backing_store_may_have_its_first
   EXPECT_EQ(store.refusal(kHomeGroup, write, place, now).reason(), Reason::kForgotten);
 }
 
-TEST_F(HomeStoreTest, another_home_knows_nothing) {
+TEST_F(HomeStoreTest, a_new_leader_starts_with_an_empty_store) {
   EXPECT_EQ(say({.verb = Verb::kPut, .value = "1"}), "done");
   const uint64_t before = number;
   store.begin(kHomeGroup, 1'000, Stamp());
@@ -210,7 +210,7 @@ TEST_F(HomeStoreTest, another_home_knows_nothing) {
   EXPECT_EQ(orphans[0].region_name + "/" + orphans[0].key + "=" + orphans[0].value, "r/k=2");
 }
 
-TEST_F(HomeStoreTest, a_sweep_forgets_what_begins_with_a_prefix) {
+TEST_F(HomeStoreTest, a_sweep_removes_the_keys_with_a_prefix) {
   for (const char* const key : {"user-1", "user-2", "usher"}) {
     EXPECT_EQ(say({.verb = Verb::kPut, .key = key, .value = "1"}), "done");
   }
@@ -220,7 +220,7 @@ TEST_F(HomeStoreTest, a_sweep_forgets_what_begins_with_a_prefix) {
 }
 
 // After any sequence of operations, the counters must match a scan of all keys.
-TEST_F(HomeStoreTest, arbitrary_changes_keep_the_counts) {
+TEST_F(HomeStoreTest, counters_stay_correct_under_random_changes) {
   Prng prng(testing::seed(5));
   room.entries_max = 20;
   std::vector<HomeStore::Unsaved> saving;
@@ -259,7 +259,7 @@ TEST_F(HomeStoreTest, arbitrary_changes_keep_the_counts) {
   EXPECT_EQ(stats().bytes, 0u);
 }
 
-TEST(HomeRequestBytes, come_back_as_they_were) {
+TEST(HomeRequestBytes, every_message_round_trips) {
   const Request requests[] = {
       {.verb = Verb::kGet, .region = 3, .key = "k"},
       {.verb = Verb::kPut,

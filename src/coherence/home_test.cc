@@ -64,12 +64,12 @@ class HomeTest : public ::testing::Test, protected Leadership {
   uint64_t index_ = 0;
 };
 
-TEST_F(HomeTest, a_write_that_nobody_holds_is_proposed_at_once) {
+TEST_F(HomeTest, a_write_to_an_uncached_key_is_proposed_immediately) {
   EXPECT_TRUE(may_propose(write()));
   EXPECT_EQ(told(), Nodes{});
 }
 
-TEST_F(HomeTest, a_write_waits_for_each_holder) {
+TEST_F(HomeTest, a_write_waits_for_each_node_that_caches_its_key) {
   ASSERT_TRUE(read(kFirst));
   ASSERT_TRUE(read(kSecond));
   const Home::Ticket ticket = write();
@@ -82,7 +82,7 @@ TEST_F(HomeTest, a_write_waits_for_each_holder) {
   EXPECT_TRUE(may_propose(write())) << "they hold it no more";
 }
 
-TEST_F(HomeTest, what_a_write_changes_is_not_kept_until_it_is_applied) {
+TEST_F(HomeTest, a_key_is_not_cacheable_until_its_pending_write_is_applied) {
   const Home::Ticket ticket = write();
   EXPECT_FALSE(read(kFirst));
   home.proposed(kLed, ticket, Index(7));
@@ -107,7 +107,7 @@ TEST_F(HomeTest, an_acknowledgement_counts_for_its_own_invalidation) {
   EXPECT_TRUE(may_propose(second));
 }
 
-TEST_F(HomeTest, a_holder_that_is_silent_is_waited_for_until_its_lease_ends) {
+TEST_F(HomeTest, a_write_waits_for_an_unresponsive_holder_until_its_lease_expires) {
   ASSERT_TRUE(read(kFirst));
   const uint64_t session = renew(kFirst);
   const Home::Ticket ticket = write();
@@ -118,14 +118,14 @@ TEST_F(HomeTest, a_holder_that_is_silent_is_waited_for_until_its_lease_ends) {
   EXPECT_GT(renew(kFirst), session) << "its lines are void";
 }
 
-TEST_F(HomeTest, a_lease_that_ended_without_a_write_costs_no_lines) {
+TEST_F(HomeTest, cache_lines_survive_an_expired_lease_if_nothing_was_written) {
   ASSERT_TRUE(read(kFirst));
   const uint64_t session = renew(kFirst);
   now = now + kGranted * 10;
   EXPECT_EQ(renew(kFirst), session);
 }
 
-TEST_F(HomeTest, a_holder_that_owes_for_long_gets_no_lease_and_is_told_again) {
+TEST_F(HomeTest, an_overdue_invalidation_is_resent_and_blocks_lease_renewal) {
   ASSERT_TRUE(read(kFirst));
   const Home::Ticket ticket = write();
   EXPECT_EQ(told(), Nodes{kFirst});
@@ -138,7 +138,7 @@ TEST_F(HomeTest, a_holder_that_owes_for_long_gets_no_lease_and_is_told_again) {
   EXPECT_NE(renew(kFirst), 0u);
 }
 
-TEST_F(HomeTest, a_deposed_home_renews_nothing_until_its_holders_have_dropped_the_group) {
+TEST_F(HomeTest, a_deposed_leader_renews_no_lease_until_the_holder_has_dropped_the_group) {
   ASSERT_TRUE(read(kFirst));
   home.end(kLed, now);
   const std::vector<Home::Sending> sent = home.take_sendings();
@@ -151,7 +151,7 @@ TEST_F(HomeTest, a_deposed_home_renews_nothing_until_its_holders_have_dropped_th
   EXPECT_EQ(home.stats().lines, 0u);
 }
 
-TEST_F(HomeTest, a_deposed_home_gives_up_who_does_not_answer) {
+TEST_F(HomeTest, a_deposed_leader_stops_waiting_for_an_unresponsive_holder) {
   ASSERT_TRUE(read(kFirst));
   const uint64_t session = renew(kFirst);
   home.end(kLed, now);
@@ -159,14 +159,14 @@ TEST_F(HomeTest, a_deposed_home_gives_up_who_does_not_answer) {
   EXPECT_GT(renew(kFirst), session);
 }
 
-TEST_F(HomeTest, a_home_that_may_be_deposed_renews_nothing_for_those_who_hold_its_lines) {
+TEST_F(HomeTest, an_unconfirmed_leader_renews_no_lease_of_nodes_that_cache_its_keys) {
   ASSERT_TRUE(read(kFirst));
   uncertain = kLed;
   EXPECT_EQ(renew(kFirst), 0u);
   EXPECT_NE(renew(kSecond), 0u);
 }
 
-TEST_F(HomeTest, a_new_home_waits_for_the_leases_of_earlier_ones) {
+TEST_F(HomeTest, a_new_leader_waits_for_the_cache_leases_of_earlier_leaders) {
   home.begin(kLed, now + kGranted);
   const Home::Ticket ticket = write();
   EXPECT_FALSE(may_propose(ticket));
@@ -174,7 +174,7 @@ TEST_F(HomeTest, a_new_home_waits_for_the_leases_of_earlier_ones) {
   EXPECT_TRUE(may_propose(ticket));
 }
 
-TEST_F(HomeTest, a_home_that_is_elected_again_begins_new_sessions) {
+TEST_F(HomeTest, a_reelected_leader_starts_new_cache_sessions) {
   ASSERT_TRUE(read(kFirst));
   const uint64_t session = renew(kFirst);
   home.end(kLed, now);
@@ -199,7 +199,7 @@ TEST_F(HomeTest, a_write_that_may_change_everything_waits_for_all_holders_of_the
 
 // The holder's acknowledgement of the first write is lost, and the home does not resend
 // invalidations for a group of which the holder caches nothing.
-TEST_F(HomeTest, a_holder_that_has_dropped_the_group_owes_nothing_for_earlier_writes) {
+TEST_F(HomeTest, a_holder_that_dropped_the_group_need_not_acknowledge_earlier_writes) {
   ASSERT_TRUE(read(kFirst));
   const Home::Ticket ticket = write();
   const Home::Ticket wide = home.begin_write(kLed, {.everything = true}, now);
@@ -222,13 +222,13 @@ TEST_F(HomeTest, no_write_waits_for_longer_than_a_lease_and_a_heartbeat) {
   EXPECT_LE(home.stats().longest_wait, kGranted + Duration::millis(50));
 }
 
-TEST_F(HomeTest, a_write_that_is_withdrawn_stops_nobody) {
+TEST_F(HomeTest, a_withdrawn_write_does_not_prevent_caching) {
   ASSERT_TRUE(read(kFirst));
   home.withdraw(kLed, write());
   EXPECT_TRUE(read(kSecond));
 }
 
-TEST_F(HomeTest, a_group_with_too_many_lines_begins_again) {
+TEST_F(HomeTest, a_group_with_too_many_cache_lines_is_invalidated_as_a_whole) {
   Home small({.lease = kGranted, .lines_max = 2});
   small.begin(kLed, Instant());
   ASSERT_TRUE(small.renew(kFirst, {now}, now, *this).has_value());
@@ -241,7 +241,7 @@ TEST_F(HomeTest, a_group_with_too_many_lines_begins_again) {
   EXPECT_TRUE(small.keep(kLed, LineId(3), kFirst, now).has_value());
 }
 
-TEST_F(HomeTest, a_group_that_nobody_reads_anew_is_dropped) {
+TEST_F(HomeTest, a_group_without_new_reads_for_a_minute_is_invalidated) {
   ASSERT_TRUE(read(kFirst));
   now = now + Duration::millis(59'900);
   (void)renew(kFirst);
@@ -251,7 +251,7 @@ TEST_F(HomeTest, a_group_that_nobody_reads_anew_is_dropped) {
   EXPECT_FALSE(told().empty());
 }
 
-TEST_F(HomeTest, a_node_beyond_those_that_can_be_remembered_keeps_nothing) {
+TEST_F(HomeTest, a_node_beyond_the_limit_of_tracked_holders_may_not_cache) {
   for (uint32_t node = 10; node < 10 + 64; ++node) {
     EXPECT_TRUE(read(NodeId(node)));
   }

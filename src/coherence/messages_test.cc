@@ -18,7 +18,7 @@ const Message kMessages[] = {
     Acknowledgement{9, GroupId(300)},
 };
 
-TEST(cache_messages, come_back_as_they_were) {
+TEST(cache_messages, every_message_round_trips) {
   for (const Message& message : kMessages) {
     std::string bytes;
     encode(message, bytes);
@@ -34,7 +34,7 @@ TEST(cache_messages, come_back_as_they_were) {
   }
 }
 
-TEST(cache_messages, a_fill_stands_before_the_answer) {
+TEST(cache_messages, the_cache_fill_header_precedes_the_response) {
   const Fill fills[] = {{},
                         {true, 5, Duration::millis(20), Duration::millis(150)},
                         {true, 5, Duration::seconds(1), Duration()}};
@@ -63,7 +63,7 @@ TEST(cache_messages, arbitrary_bytes_are_refused_or_read) {
   }
 }
 
-TEST(cache_state, keeps_the_longest_lease_through_an_image) {
+TEST(cache_state, the_longest_lease_survives_a_snapshot) {
   State state;
   for (const int64_t millis : {150, 300, 100}) {
     const Result<State::Command> command =

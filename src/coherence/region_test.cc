@@ -86,7 +86,7 @@ int hits_of(Eviction eviction, size_t scan_every) {
   return hits * 1'000 / kReads;
 }
 
-TEST(region, s3_fifo_keeps_more_of_what_is_read_than_lru) {
+TEST(cache_region, s3_fifo_has_a_higher_hit_rate_than_lru) {
   const int lru = hits_of(Eviction::kLru, 0);
   const int fifo = hits_of(Eviction::kS3Fifo, 0);
   const int lru_scanned = hits_of(Eviction::kLru, 10'000);
@@ -97,7 +97,7 @@ TEST(region, s3_fifo_keeps_more_of_what_is_read_than_lru) {
   EXPECT_GE(fifo_scanned, lru_scanned + 60);
 }
 
-TEST(region, never_holds_more_than_it_may) {
+TEST(cache_region, never_exceeds_its_entry_limit) {
   for (const Eviction eviction : {Eviction::kLru, Eviction::kS3Fifo}) {
     for (const size_t entries_max : {0u, 1u, 2u, 9u, 10u, 100u}) {
       Lines lines({.entries_max = entries_max, .eviction = eviction});
@@ -112,7 +112,7 @@ TEST(region, never_holds_more_than_it_may) {
   }
 }
 
-TEST(region, counts_bytes_as_well) {
+TEST(cache_region, never_exceeds_its_byte_limit) {
   Lines lines({.bytes_max = 10 * sizeof(Line)});
   for (uint64_t key = 0; key < 100; ++key) {
     (void)lines.read(key);
@@ -120,7 +120,7 @@ TEST(region, counts_bytes_as_well) {
   EXPECT_EQ(lines.size(), 10u);
 }
 
-TEST(region, lru_gives_up_what_was_not_read_for_longest) {
+TEST(cache_region, lru_evicts_the_least_recently_read_entry) {
   Lines lines({.entries_max = 2, .eviction = Eviction::kLru});
   (void)lines.read(1);
   (void)lines.read(2);
@@ -130,7 +130,7 @@ TEST(region, lru_gives_up_what_was_not_read_for_longest) {
   EXPECT_FALSE(lines.read(2));
 }
 
-TEST(region, one_that_becomes_lru_gives_up_every_line_that_is_not_read) {
+TEST(cache_region, every_unread_entry_can_be_evicted_after_a_switch_to_lru) {
   constexpr uint64_t kLines = 100;
   Lines lines({.entries_max = kLines, .eviction = Eviction::kS3Fifo});
   const auto hits = [&lines](uint64_t begin, uint64_t end) {

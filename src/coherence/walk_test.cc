@@ -75,7 +75,7 @@ class Trio : private Leadership {
   int messages_ = 0;
 };
 
-TEST(walk, of_a_key_through_three_nodes) {
+TEST(cache_line_states, a_replicated_key_is_shared_and_invalidated_across_three_nodes) {
   Trio nodes;
   EXPECT_EQ(nodes.read(1), "a");
   EXPECT_EQ(nodes.states(), "S I I 2");
@@ -156,7 +156,7 @@ class Owned : private Leadership {
   Stamp stamp_ = Stamp::from_millis(1'000);
 };
 
-TEST(walk, of_a_key_that_no_log_has) {
+TEST(cache_line_states, a_write_back_key_passes_through_all_mesi_states) {
   Owned nodes;
   EXPECT_EQ(nodes.states(), "I I I");
   nodes.write("a");

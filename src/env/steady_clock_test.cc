@@ -37,7 +37,7 @@ Duration passed_in(Machine& machine, const SteadyClock& clock, Duration time) {
   return clock.wall() - begin;
 }
 
-TEST(steady_clock, tells_the_machines_time_while_nobody_sets_it) {
+TEST(steady_clock, equals_the_system_clock_while_that_does_not_jump) {
   Machine machine;
   const SteadyClock clock(machine);
   for (int i = 0; i < 1000; ++i) {
@@ -68,7 +68,7 @@ TEST(steady_clock, time_passes_an_eighth_slower_after_a_jump_back_and_never_goes
   EXPECT_EQ(passed_in(machine, clock, Duration::seconds(80)), Duration::seconds(70));
 }
 
-TEST(steady_clock, agrees_with_the_machine_again_after_eight_times_the_jump) {
+TEST(steady_clock, agrees_with_the_system_clock_again_after_eight_times_the_jump) {
   for (const bool forward : {true, false}) {
     Machine machine;
     const SteadyClock clock(machine);
@@ -86,7 +86,7 @@ TEST(steady_clock, agrees_with_the_machine_again_after_eight_times_the_jump) {
   }
 }
 
-TEST(steady_clock, follows_what_a_time_service_corrects) {
+TEST(steady_clock, follows_small_ntp_corrections) {
   Machine machine;
   const SteadyClock clock(machine);
   for (int i = 0; i < 1000; ++i) {
@@ -105,7 +105,7 @@ TEST(steady_clock, counts_a_pause_as_time) {
 }
 
 // Many reads within one microsecond must not accumulate rounding errors.
-TEST(steady_clock, loses_nothing_however_often_it_is_asked) {
+TEST(steady_clock, frequent_reads_accumulate_no_rounding_error) {
   Machine machine;
   const SteadyClock clock(machine);
   machine.set_forward(kHour);

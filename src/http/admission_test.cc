@@ -49,7 +49,7 @@ std::string head(size_t bytes, const std::string& more = "") {
          "Content-Length: " + std::to_string(bytes) + "\r\n\r\n";
 }
 
-TEST_F(HttpAdmission, a_large_body_of_a_stranger_is_refused_before_it_comes) {
+TEST_F(HttpAdmission, a_large_unauthenticated_request_is_refused_before_its_body_arrives) {
   options_.gate = &gate_;
   const uint16_t port = start();
   for (const std::string who : {"", "Authorization: Bearer wrong\r\n"}) {
@@ -66,7 +66,7 @@ TEST_F(HttpAdmission, a_large_body_of_a_stranger_is_refused_before_it_comes) {
   EXPECT_EQ(gate_.notes, "POST /echo 401\nPOST /echo 401\nPOST /echo 401\n");
 }
 
-TEST_F(HttpAdmission, who_is_known_sends_large_bodies) {
+TEST_F(HttpAdmission, an_authenticated_client_may_send_a_large_body) {
   options_.gate = &gate_;
   const uint16_t port = start();
   // The Basic credentials are ann:late.
@@ -116,7 +116,7 @@ TEST_F(HttpRevocation, a_request_that_is_admitted_several_times_is_audited_once)
   EXPECT_EQ(gate_.notes, "POST /wipe asked\n");
 }
 
-TEST_F(HttpAdmission, an_administrator_reads_and_does_not_change_what_cannot_be_logged) {
+TEST_F(HttpAdmission, an_admin_can_read_but_not_write_while_the_audit_log_is_unavailable) {
   for (const Method method : {Method::kGet, Method::kPost}) {
     router_.add({.method = method, .pattern = "/nodes", .access = Access::kAdmin},
                 [](const Request&, Responder responder) { responder.send({}); });
@@ -139,7 +139,7 @@ TEST_F(HttpAdmission, an_administrator_reads_and_does_not_change_what_cannot_be_
   EXPECT_EQ(gate_.notes, "POST /nodes 503\n") << "a read is no change";
 }
 
-TEST_F(HttpAdmission, unfinished_requests_have_a_budget_together) {
+TEST_F(HttpAdmission, incomplete_requests_share_one_memory_budget) {
   options_.input_bytes_max = 150'000;
   const uint16_t port = start();
   const std::string half(80'000, 'b');

@@ -52,7 +52,7 @@ class BindPageTest : public ::testing::Test {
   Router router_;
 };
 
-TEST_F(BindPageTest, every_view_is_the_same_page_which_names_files_that_are_there) {
+TEST_F(BindPageTest, every_console_view_serves_the_same_page_and_its_assets_exist) {
   const std::string page = get("/").body;
   EXPECT_EQ(page.substr(0, 15), "<!doctype html>");
   EXPECT_EQ(get("/ui/queues/a/b").body, page);
@@ -69,7 +69,7 @@ TEST_F(BindPageTest, every_view_is_the_same_page_which_names_files_that_are_ther
   EXPECT_EQ(get("/ui/assets/assets.inc").status, 404);
 }
 
-TEST_F(BindPageTest, a_file_goes_out_in_the_coding_that_the_browser_likes) {
+TEST_F(BindPageTest, a_file_is_sent_in_the_encoding_that_the_browser_prefers) {
   const auto script = std::find_if(assets().begin(), assets().end(), [](const Asset& asset) {
     return asset.name.ends_with(".js") && asset.bytes.size() > 10'000;
   });
@@ -85,7 +85,7 @@ TEST_F(BindPageTest, a_file_goes_out_in_the_coding_that_the_browser_likes) {
   }
 }
 
-TEST_F(BindPageTest, a_browser_that_has_the_page_is_told_so) {
+TEST_F(BindPageTest, a_cached_page_gets_not_modified) {
   const Response first = get("/");
   EXPECT_EQ(header(first, "Cache-Control"), "no-cache");
   const std::string tag = header(first, "ETag");

@@ -87,7 +87,7 @@ struct VerbRow {
   const char* said;
 };
 
-TEST(cluster, each_verb_reads_its_arguments_and_refuses_others) {
+TEST(cluster, each_route_accepts_its_own_arguments_and_refuses_others) {
   const VerbRow rows[] = {
       {Method::kPost, "/cluster/nodes", R"({"raft":"h:1","weight":50})", 200, "add h:1 50"},
       {Method::kPost, "/cluster/nodes", R"({"raft":"h:1"})", 200, "add h:1 100"},
@@ -137,7 +137,7 @@ TEST(cluster, each_verb_reads_its_arguments_and_refuses_others) {
   }
 }
 
-TEST(cluster, the_pages_say_what_the_admin_says) {
+TEST(cluster, the_status_routes_return_the_data_of_the_admin_interface) {
   RecordingAdmin admin;
   Router router;
   bind_cluster(admin, router);

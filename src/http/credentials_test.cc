@@ -26,7 +26,7 @@ TEST(credentials, are_a_token_or_a_user_and_a_password) {
   }
 }
 
-TEST(credentials, anything_else_is_refused) {
+TEST(credentials, malformed_credentials_are_refused) {
   for (const std::string_view header :
        {"Bearer", "Bearer ", "Digest x", "Basic !!!", "Basic YWRh", "Basic OnNlY3JldA==", "x"}) {
     EXPECT_EQ(read_credentials(header).status().code(), Code::kUnauthenticated) << header;

@@ -13,7 +13,7 @@ namespace {
 
 constexpr Coding kPacked[] = {Coding::kGzip, Coding::kZstd};
 
-TEST(content_coding, the_best_liked_one_is_chosen) {
+TEST(content_coding, the_encoding_with_the_highest_preference_is_chosen) {
   struct Row {
     const char* header;
     Coding coding;
@@ -49,7 +49,7 @@ TEST(content_coding, the_best_liked_one_is_chosen) {
   }
 }
 
-TEST(content_coding, what_a_body_is_in_is_known_by_name) {
+TEST(content_coding, the_encoding_of_a_body_is_recognised_by_name) {
   EXPECT_EQ(coding_of(""), Coding::kIdentity);
   EXPECT_EQ(coding_of("identity"), Coding::kIdentity);
   EXPECT_EQ(coding_of("X-GZIP"), Coding::kGzip);
@@ -61,7 +61,7 @@ TEST(content_coding, what_a_body_is_in_is_known_by_name) {
   }
 }
 
-TEST(content_coding, what_is_packed_comes_back) {
+TEST(content_coding, compressed_bodies_round_trip) {
   std::string packed;
   for (const Coding coding : kPacked) {
     for (const size_t size : {1'024u, 65'535u, 65'536u, 65'537u, 1'000'000u}) {
@@ -82,7 +82,7 @@ TEST(content_coding, what_is_packed_comes_back) {
   }
 }
 
-TEST(content_coding, what_does_not_shrink_is_left) {
+TEST(content_coding, an_incompressible_body_stays_uncompressed) {
   Prng prng(testing::seed(1));
   std::string noise(10'000, 0);
   for (char& byte : noise) {
@@ -98,7 +98,7 @@ TEST(content_coding, what_does_not_shrink_is_left) {
   EXPECT_FALSE(pack(Coding::kIdentity, std::string(10'000, 'x'), packed));
 }
 
-TEST(content_coding, a_bomb_is_cut_short) {
+TEST(content_coding, a_decompression_bomb_is_stopped_at_the_limit) {
   std::string packed;
   for (const Coding coding : kPacked) {
     ASSERT_TRUE(pack(coding, std::string(100'000'000, '\0'), packed));
@@ -120,7 +120,7 @@ TEST(content_coding, a_body_of_very_many_empty_parts_is_refused) {
   }
 }
 
-TEST(content_coding, a_window_beyond_the_bound_is_refused) {
+TEST(content_coding, a_compression_window_over_the_limit_is_refused) {
   // A frame with no content size, whose header asks for a 2 GiB window, and an empty last block.
   const std::string head("\x28\xb5\x2f\xfd\x00\xa8\x01\x00\x00", 9);
   EXPECT_EQ(unpack(Coding::kZstd, head, 1'000).status().code(), Code::kInvalidArgument);
@@ -128,7 +128,7 @@ TEST(content_coding, a_window_beyond_the_bound_is_refused) {
   EXPECT_EQ(*unpack(Coding::kZstd, modest, 1'000), "");
 }
 
-TEST(content_coding, what_is_not_whole_is_refused) {
+TEST(content_coding, a_truncated_body_is_refused) {
   for (const Coding coding : kPacked) {
     std::string packed;
     ASSERT_TRUE(pack(coding, std::string(5'000, 'x'), packed));

@@ -11,7 +11,7 @@ struct Row {
   bool is_taken;
 };
 
-TEST(hosts, only_names_that_no_stranger_can_own_are_taken) {
+TEST(hosts, only_configured_names_and_names_safe_from_dns_rebinding_are_accepted) {
   const Row rows[] = {
       {"127.0.0.1:8001", true},
       {"10.0.0.1", true},
@@ -38,7 +38,7 @@ TEST(hosts, only_names_that_no_stranger_can_own_are_taken) {
   }
 }
 
-TEST(hosts, a_star_takes_every_name) { EXPECT_TRUE(Hosts({"*"}).takes("evil.example:8001")); }
+TEST(hosts, a_wildcard_accepts_every_host_name) { EXPECT_TRUE(Hosts({"*"}).takes("evil.example:8001")); }
 
 }  // namespace
 }  // namespace quorate::http

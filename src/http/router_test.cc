@@ -21,7 +21,7 @@ struct RouteRow {
   const char* parameter;  // the value of the first path parameter
 };
 
-TEST(router, finds_the_row_that_fits_best) {
+TEST(router, finds_the_best_matching_route) {
   Router router;
   for (const auto& [method, pattern] : std::initializer_list<std::pair<Method, const char*>>{
            {Method::kGet, "/v1/kv/{key...}"},
@@ -68,7 +68,7 @@ TEST(router, finds_the_row_that_fits_best) {
   }
 }
 
-TEST(router, names_the_methods_of_a_path_that_does_not_take_this_one) {
+TEST(router, an_unsupported_method_gets_the_list_of_allowed_methods) {
   Router router;
   router.add({.method = Method::kPut, .pattern = "/a/{b}"}, [](const Request&, Responder) {});
   const Router::Match wrong = router.find(Method::kGet, *parse_target("/a/b"));
@@ -90,7 +90,7 @@ TEST(router, a_head_request_does_not_reach_a_get_that_changes_anything) {
   EXPECT_EQ(wrong.allowed, std::vector<Method>{Method::kGet});
 }
 
-TEST(router, a_wrong_method_on_a_verb_is_not_taken_for_a_name) {
+TEST(router, an_action_suffix_with_a_wrong_method_is_not_parsed_as_part_of_a_name) {
   Router router;
   router.add({.method = Method::kPut, .pattern = "/q/{name...}"}, [](const Request&, Responder) {});
   router.add({.method = Method::kPost, .pattern = "/q/{name...}/ack"},
@@ -138,7 +138,7 @@ struct Base64Row {
   std::optional<std::string> bytes;
 };
 
-TEST(base64, is_the_standard_one_with_or_without_padding) {
+TEST(base64, uses_the_standard_alphabet_with_or_without_padding) {
   const Base64Row rows[] = {{"", ""},        {"Zg==", "f"},        {"Zg", "f"}, {"Zm8=", "fo"},
                             {"Zm9v", "foo"}, {"Zm9vYg==", "foob"}, {"Z", {}},   {"Zg=a", {}},
                             {"Zm9v\n", {}},  {"====", {}}};
@@ -147,7 +147,7 @@ TEST(base64, is_the_standard_one_with_or_without_padding) {
   }
 }
 
-TEST(json, what_is_written_parses_back) {
+TEST(json, written_json_parses_back) {
   std::string out;
   JsonWriter json(out);
   json.begin_object().field("a\"\n", "b\\\x01").field("n", UINT64_MAX).field("m", INT64_MIN);
@@ -166,7 +166,7 @@ struct Utf8Row {
   bool valid;
 };
 
-TEST(json, utf8_is_told_from_other_bytes) {
+TEST(json, utf8_is_distinguished_from_binary_data) {
   const Utf8Row rows[] = {{"", true},
                           {"plain", true},
                           {"gr\xc3\xbc\xc3\x9f", true},
@@ -200,7 +200,7 @@ TEST(errors, each_code_has_its_http_status_and_a_body_that_parses) {
   }
 }
 
-TEST(errors, an_event_gets_a_prefix_on_every_line) {
+TEST(errors, a_server_sent_event_has_a_prefix_on_every_line) {
   EXPECT_EQ(sse_event("put", "7", "a\nb"), "event: put\nid: 7\ndata: a\ndata: b\n\n");
   EXPECT_EQ(sse_event("", "", ""), "data: \n\n");
 }

@@ -5,7 +5,7 @@
 namespace quorate::http {
 namespace {
 
-TEST_F(HttpServer, a_head_or_body_over_its_limit_is_refused_in_words) {
+TEST_F(HttpServer, an_oversized_header_or_body_is_refused_with_a_message) {
   const uint16_t port = start();
   Client head(port);
   head.send("GET /hello/" + std::string(4000, 'a') + " HTTP/1.1\r\nHost: a\r\n\r\n");
@@ -22,7 +22,7 @@ TEST_F(HttpServer, a_head_or_body_over_its_limit_is_refused_in_words) {
   EXPECT_TRUE(chunked.read_all().starts_with("HTTP/1.1 413 "));
 }
 
-TEST_F(HttpServer, what_stands_beside_the_chunks_of_a_body_has_a_limit) {
+TEST_F(HttpServer, chunk_extensions_and_trailers_have_a_size_limit) {
   const uint16_t port = start();
   for (const std::string begin : {"5;name=", "5\r\nhello\r\n0\r\nName: "}) {
     Client client(port);
@@ -38,7 +38,7 @@ TEST_F(HttpServer, a_request_for_two_hosts_is_refused) {
   EXPECT_TRUE(client.read_all().starts_with("HTTP/1.1 400 "));
 }
 
-TEST_F(HttpServer, a_body_in_a_transfer_coding_that_is_not_undone_is_refused) {
+TEST_F(HttpServer, an_unsupported_transfer_encoding_is_refused) {
   const uint16_t port = start();
   for (const std::string_view coding : {"gzip", "gzip, chunked", "identity", "chunked, gzip"}) {
     Client client(port);
@@ -55,7 +55,7 @@ struct SiteRow {
   const char* status;
 };
 
-TEST_F(HttpServer, changes_that_pages_of_other_sites_ask_for_are_refused) {
+TEST_F(HttpServer, cross_origin_writes_are_refused) {
   const SiteRow rows[] = {
       {"", "200"},
       {"Sec-Fetch-Site: same-origin\r\nOrigin: http://else\r\n", "200"},
@@ -81,7 +81,7 @@ TEST_F(HttpServer, changes_that_pages_of_other_sites_ask_for_are_refused) {
   }
 }
 
-TEST_F(HttpServer, a_page_that_gives_this_machine_its_own_name_gets_nothing) {
+TEST_F(HttpServer, a_dns_rebinding_request_is_refused) {
   options_.hosts.emplace(std::vector<std::string>{"db1.example"});
   router_.add({.method = Method::kGet, .pattern = "/alive", .access = Access::kAnyone},
               [](const Request&, Responder responder) { responder.send({}); });
@@ -101,7 +101,7 @@ TEST_F(HttpServer, a_page_that_gives_this_machine_its_own_name_gets_nothing) {
   EXPECT_EQ(ask("GET /alive", "evil.example:8001"), "200") << "that is open everywhere";
 }
 
-TEST_F(HttpServer, a_body_of_just_the_limit_is_taken) {
+TEST_F(HttpServer, a_body_of_exactly_the_limit_is_accepted) {
   Client client(start());
   client.send(
       "POST /echo HTTP/1.1\r\nHost: a\r\nConnection: close\r\n"
@@ -110,7 +110,7 @@ TEST_F(HttpServer, a_body_of_just_the_limit_is_taken) {
   EXPECT_EQ(count(client.read_all(), "b"), 100'000u);
 }
 
-TEST_F(HttpServer, what_is_not_http_is_refused_in_words) {
+TEST_F(HttpServer, malformed_http_is_refused_with_a_message) {
   const uint16_t port = start();
   for (const char* bytes : {"\x16\x03\x01\x02\x05\r\n\r\n", "GET / HTTP/3.7\r\n\r\n",
                             "*1\r\n$4\r\n", "GET  / HTTP/1.1\r\n\r\n",
@@ -124,7 +124,7 @@ TEST_F(HttpServer, what_is_not_http_is_refused_in_words) {
   }
 }
 
-TEST_F(HttpServer, a_slow_head_or_body_runs_into_its_time_out) {
+TEST_F(HttpServer, a_slow_header_or_body_times_out) {
   options_.header_timeout = options_.body_timeout = Duration::millis(200);
   const uint16_t port = start();
   Client head(port);
@@ -159,7 +159,7 @@ TEST_F(HttpServer, a_reader_that_never_reads_is_cut_off) {
   EXPECT_EQ(left, 0u);
 }
 
-TEST_F(HttpServer, one_connection_too_many_is_told_so) {
+TEST_F(HttpServer, a_connection_over_the_limit_gets_an_error) {
   const uint16_t port = start();
   std::vector<std::unique_ptr<Client>> clients;
   for (int i = 0; i < 8; ++i) {
@@ -197,7 +197,7 @@ TEST_F(HttpServer, unknown_paths_methods_and_dropped_requests_have_clear_answers
   EXPECT_TRUE(ask("GET /hello/%zz").starts_with("HTTP/1.1 400 ")) << "no body after HEAD";
 }
 
-TEST_F(HttpServer, a_query_that_gives_one_name_twice_is_refused) {
+TEST_F(HttpServer, a_duplicate_query_parameter_is_refused) {
   Client client(start());
   const auto ask = [&client](const std::string& target) {
     client.send("GET " + target + " HTTP/1.1\r\nHost: q\r\n\r\n");

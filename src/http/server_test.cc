@@ -12,7 +12,7 @@
 namespace quorate::http {
 namespace {
 
-TEST_F(HttpServer, bodies_are_packed_where_both_sides_say_so) {
+TEST_F(HttpServer, bodies_are_compressed_if_both_sides_support_it) {
   std::string body;
   while (body.size() < 5'000) {
     body += "{\"key\":" + std::to_string(body.size()) + "},";
@@ -50,7 +50,7 @@ TEST_F(HttpServer, bodies_are_packed_where_both_sides_say_so) {
   }
 }
 
-TEST_F(HttpServer, long_responses_are_packed_unless_that_takes_long) {
+TEST_F(HttpServer, long_responses_are_compressed_unless_that_is_too_slow) {
   std::string noise;
   Prng prng(testing::seed(1));
   while (noise.size() < 600'000) {
@@ -73,7 +73,7 @@ TEST_F(HttpServer, long_responses_are_packed_unless_that_takes_long) {
   EXPECT_EQ(plain.substr(plain.size() - noise.size()), noise);
 }
 
-TEST_F(HttpServer, answers_and_keeps_the_connection) {
+TEST_F(HttpServer, the_connection_stays_open_after_a_response) {
   Client client(start());
   for (int i = 0; i < 3; ++i) {
     client.send("GET /hello/you%20all HTTP/1.1\r\nHost: a\r\n\r\n");
@@ -102,7 +102,7 @@ TEST_F(HttpServer, pipelined_requests_are_answered_in_order) {
   }
 }
 
-TEST_F(HttpServer, a_long_pipeline_lets_others_have_their_turn) {
+TEST_F(HttpServer, a_long_pipeline_yields_to_other_connections) {
   std::vector<std::string> order;
   add(Method::kGet, "/n/{name}", [&order](const Request& request, Responder responder) {
     order.push_back(request.parameter("name"));
@@ -130,7 +130,7 @@ TEST_F(HttpServer, a_long_pipeline_lets_others_have_their_turn) {
   EXPECT_LT(std::find(order.begin(), order.end(), "other") - order.begin(), 70);
 }
 
-TEST_F(HttpServer, answers_that_were_waited_for_leave_together_at_the_end_of_a_turn) {
+TEST_F(HttpServer, asynchronous_responses_are_sent_together_at_the_end_of_a_loop_iteration) {
   const uint16_t port = start();
   std::vector<UniqueFunction<void()>> ends;
   run([&] {
@@ -159,7 +159,7 @@ TEST_F(HttpServer, answers_that_were_waited_for_leave_together_at_the_end_of_a_t
       << "an answer at once waits for nobody";
 }
 
-TEST_F(HttpServer, a_server_that_ends_in_the_midst_of_a_turn_leaves_nothing_behind) {
+TEST_F(HttpServer, a_server_destroyed_during_a_loop_iteration_leaves_no_callback_behind) {
   const uint16_t port = start();
   auto kept = std::make_shared<int>();
   const std::weak_ptr<int> left = kept;
@@ -198,7 +198,7 @@ TEST_F(HttpServer, a_request_may_come_byte_by_byte_and_a_body_in_chunks) {
   EXPECT_NE(client.read_until("abcdefg").find("Content-Length: 7"), std::string::npos);
 }
 
-TEST_F(HttpServer, a_body_is_asked_for_when_the_client_waits_to_be_asked) {
+TEST_F(HttpServer, a_client_that_expects_100_continue_gets_it) {
   Client client(start());
   client.send(
       "POST /echo HTTP/1.1\r\nHost: a\r\nContent-Length: 5\r\n"
@@ -243,7 +243,7 @@ TEST_F(HttpServer, a_reader_of_events_that_does_not_read_is_cut_off) {
   EXPECT_FALSE(open);
 }
 
-TEST_F(HttpServer, a_reader_that_is_at_one_great_event_is_not_cut_off_by_a_ping) {
+TEST_F(HttpServer, a_ping_does_not_disconnect_a_client_that_is_reading_a_large_event) {
   options_.stream_ping = options_.idle_timeout = Duration::millis(1);
   const uint16_t port = start();
   Client client(port);
@@ -256,7 +256,7 @@ TEST_F(HttpServer, a_reader_that_is_at_one_great_event_is_not_cut_off_by_a_ping)
   run([this] { EXPECT_TRUE(stream_->open()); });
 }
 
-TEST_F(HttpServer, draining_finishes_what_is_under_way) {
+TEST_F(HttpServer, draining_finishes_the_requests_in_flight) {
   const uint16_t port = start();
   Client idle(port);
   Client busy(port);
@@ -274,7 +274,7 @@ TEST_F(HttpServer, draining_finishes_what_is_under_way) {
   EXPECT_EQ(drained.get_future().wait_for(kWaitTimeout), std::future_status::ready);
 }
 
-TEST_F(HttpServer, a_handler_hears_that_its_client_has_left) {
+TEST_F(HttpServer, a_handler_is_notified_when_its_client_disconnects) {
   const uint16_t port = start();
   {
     Client client(port);
@@ -302,7 +302,7 @@ TEST_F(HttpServer, a_client_that_stays_gets_its_answers_in_order) {
   EXPECT_EQ(gone_.get_future().wait_for(std::chrono::seconds(0)), std::future_status::timeout);
 }
 
-TEST_F(HttpServer, draining_ends_what_would_wait_for_long) {
+TEST_F(HttpServer, draining_ends_long_polls) {
   const uint16_t port = start();
   Client busy(port);
   busy.send("GET /wait HTTP/1.1\r\nHost: a\r\n\r\n");

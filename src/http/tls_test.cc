@@ -127,14 +127,14 @@ TEST_F(HttpsServer, answers_a_client_that_trusts_its_certificate) {
   EXPECT_TRUE(answer.ends_with(std::string(300'000, 's')));
 }
 
-TEST_F(HttpsServer, lets_in_only_clients_of_its_authority_if_it_has_one) {
+TEST_F(HttpsServer, client_certificates_must_be_signed_by_the_configured_ca) {
   const uint16_t port = start(certificate_);
   EXPECT_TRUE(fetch(port, true).starts_with("HTTP/1.1 200 OK"));
   EXPECT_FALSE(fetch(port, false).starts_with("HTTP/1.1"));
 }
 
 // A plaintext client must get an error instead of hanging while the server waits for a handshake.
-TEST_F(HttpsServer, a_client_that_speaks_no_tls_hears_so_in_the_clear_and_nothing_else) {
+TEST_F(HttpsServer, a_plaintext_client_gets_only_a_plaintext_error) {
   const uint16_t port = start();
   for (const char* asked : {"GET /secret HTTP/1.1\r\nHost: a\r\n\r\n", "*1\r\n$4\r\nPING\r\n"}) {
     asio::io_context io;
@@ -151,7 +151,7 @@ TEST_F(HttpsServer, a_client_that_speaks_no_tls_hears_so_in_the_clear_and_nothin
   EXPECT_TRUE(fetch(port, false).starts_with("HTTP/1.1 200 OK")) << "others are served";
 }
 
-TEST_F(HttpsServer, says_which_file_is_wrong) {
+TEST_F(HttpsServer, an_error_names_the_invalid_tls_file) {
   const listener::TlsFiles wrong[] = {{directory_ + "/none.pem", key_, ""},
                                       {certificate_, "", ""},
                                       {certificate_, certificate_, ""},

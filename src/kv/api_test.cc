@@ -87,7 +87,7 @@ class ApiTest : public ::testing::Test {
   uint64_t count = 0;
 };
 
-TEST_F(ApiTest, what_is_put_is_read_in_place_and_by_query_alike) {
+TEST_F(ApiTest, a_direct_read_and_a_query_return_the_same_value) {
   EXPECT_EQ(put("a", "1"), "version 1");
   EXPECT_EQ(put("a", "2"), "version 2");
   EXPECT_EQ(get("a"), "2");
@@ -101,7 +101,7 @@ TEST_F(ApiTest, what_is_put_is_read_in_place_and_by_query_alike) {
   EXPECT_EQ(put("", "x"), "invalid_argument: 'key' must not be empty");
 }
 
-TEST_F(ApiTest, refusals_and_weather_come_as_one_status) {
+TEST_F(ApiTest, command_errors_and_environment_errors_are_both_returned_as_a_status) {
   put("a", "1");
   std::string said;
   api.write(
@@ -192,7 +192,7 @@ TEST_F(ApiTest, a_batch_refused_by_all_groups_keeps_its_status) {
   EXPECT_EQ(put_many({}).code(), Code::kInvalidArgument);
 }
 
-TEST_F(ApiTest, what_must_be_atomic_stays_in_one_group) {
+TEST_F(ApiTest, an_atomic_operation_must_stay_within_one_group) {
   EXPECT_EQ(put_many(many_keys(20), {}, true).code(), Code::kInvalidArgument);
   EXPECT_TRUE(put_many({"{t}a", "{t}b"}, {}, true).ok());
   EXPECT_EQ(put_many({"{t}b", "{t}c"}, {}, true).code(), Code::kAlreadyExists);
@@ -244,7 +244,7 @@ struct ManyGroups final : Proposer {
   size_t bytes_max = 0;
 };
 
-TEST(kv_api, the_answers_of_many_groups_do_not_take_memory_for_each) {
+TEST(kv_api, memory_for_responses_does_not_grow_with_the_number_of_groups) {
   ManyGroups groups;
   encode(Query(GetMany()), groups.many);
   groups.many.resize(1);
@@ -277,7 +277,7 @@ TEST(kv_api, the_answers_of_many_groups_do_not_take_memory_for_each) {
   EXPECT_LT(groups.bytes_max - before, 8 * limits::kRequestBytesMax);
 }
 
-TEST_F(ApiTest, a_prefix_with_a_tag_asks_one_group) {
+TEST_F(ApiTest, a_prefix_with_a_hash_tag_queries_only_one_group) {
   put("{user1}a", "1");
   put("{user1}b", "2");
   for (uint32_t number = 1; number <= kGroups; ++number) {
@@ -304,7 +304,7 @@ TEST_F(ApiTest, ranges_are_removed_in_all_groups_and_stats_are_sums) {
   EXPECT_TRUE(scan({.range = {}}).empty());
 }
 
-TEST_F(ApiTest, the_stalest_part_speaks_for_the_whole) {
+TEST_F(ApiTest, a_scan_reports_the_staleness_of_its_stalest_group) {
   put("a", "1");
   cluster.staleness = Duration::millis(5);
   api.scan({}, {}, [](const Result<Page>&, const Origin& origin) {
@@ -312,7 +312,7 @@ TEST_F(ApiTest, the_stalest_part_speaks_for_the_whole) {
   });
 }
 
-TEST_F(ApiTest, rate_limits_and_changes_are_of_one_group) {
+TEST_F(ApiTest, rate_limits_and_change_queries_go_to_a_single_group) {
   bool allowed = false;
   api.write(RateLimit{.name = "login"}, {},
             [&](const Result<Rated>& rated, const Origin&) { allowed = rated->allowed; });

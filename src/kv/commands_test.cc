@@ -122,17 +122,17 @@ std::vector<Answer> answers() {
               Revision(4)}};
 }
 
-TEST(kv_codec, commands_survive_and_a_cut_is_seen) {
+TEST(kv_codec, commands_round_trip_and_truncation_is_detected) {
   expect_all_fields<Command>();
   expect_verbs_to_come_back(commands());
 }
 
-TEST(kv_codec, queries_survive_and_a_cut_is_seen) {
+TEST(kv_codec, queries_round_trip_and_truncation_is_detected) {
   expect_all_fields<Query>();
   expect_verbs_to_come_back(queries());
 }
 
-TEST(kv_codec, answers_survive_and_a_cut_is_seen) { expect_answers_to_come_back(answers()); }
+TEST(kv_codec, responses_round_trip_and_truncation_is_detected) { expect_answers_to_come_back(answers()); }
 
 template <class T>
 std::string bytes_of(const T& value) {
@@ -141,7 +141,7 @@ std::string bytes_of(const T& value) {
   return bytes;
 }
 
-TEST(kv_codec, the_short_ways_give_the_same_bytes) {
+TEST(kv_codec, the_fast_paths_encode_the_same_bytes) {
   const Put put{.key = "k", .value = "v", .lifetime = Lifetime::keep()};
   const Get get{.key = "k"};
   EXPECT_EQ(bytes_of(put), bytes_of(Command(put)));
@@ -149,7 +149,7 @@ TEST(kv_codec, the_short_ways_give_the_same_bytes) {
 }
 
 // Old logs and snapshots contain these bytes.
-TEST(kv_codec, the_bytes_of_version_0_stay) {
+TEST(kv_codec, the_encoding_of_version_0_is_stable) {
   EXPECT_EQ(hex(bytes_of(Command(Put{.key = "k", .value = "v"}))), "0000016b0176000000");
   EXPECT_EQ(hex(bytes_of(Command(kv::Run{.commands = "\2\3del\1k"}))),
             "0300000000070203"
@@ -183,7 +183,7 @@ TEST(kv_codec, records_of_all_releases_are_read) {
 
 // The same bytes go to a plain State and to two hosted machines, one that produces answers and one
 // that does not.
-TEST(kv_codec, any_bytes_do_no_harm_and_are_the_same_to_every_replica) {
+TEST(kv_codec, arbitrary_bytes_are_handled_safely_and_identically_on_every_replica) {
   Prng prng(testing::seed(1));
   State state;
   HostedMachine<State> heard;
@@ -226,7 +226,7 @@ TEST(kv_codec, any_bytes_do_no_harm_and_are_the_same_to_every_replica) {
   EXPECT_EQ(unheard.digest(), state.digest());
 }
 
-TEST(kv_codec, a_count_cannot_ask_for_more_memory_than_it_sent) {
+TEST(kv_codec, a_forged_count_cannot_allocate_more_memory_than_the_input_size) {
   std::string bytes;
   Writer writer(bytes);
   writer.u8(1);  // put_many
@@ -243,7 +243,7 @@ struct LimitRow {
   Code code;
 };
 
-TEST(kv_codec, what_is_over_a_limit_is_refused) {
+TEST(kv_codec, a_field_over_its_limit_is_refused) {
   const std::string key(limits::kKeyBytesMax, 'k');
   const std::string long_key(limits::kKeyBytesMax + 1, 'k');
   const std::string value(limits::kValueBytesMax, 'v');
@@ -272,7 +272,7 @@ TEST(kv_codec, what_is_over_a_limit_is_refused) {
             Code::kTooLarge);
 }
 
-TEST(kv_codec, the_end_of_a_prefix_is_just_behind_its_keys) {
+TEST(kv_codec, the_upper_bound_of_a_prefix_sorts_directly_after_its_keys) {
   EXPECT_EQ(prefix_end("a"), "b");
   EXPECT_EQ(prefix_end("a\xff\xff"), "b");
   EXPECT_EQ(prefix_end("\xff"), "");

@@ -100,7 +100,7 @@ void append_commands(History& history, size_t count) {
   }
 }
 
-TEST(kv_history, the_greatest_command_is_there_for_who_has_read_all_before) {
+TEST(kv_history, an_up_to_date_watcher_can_read_the_changes_of_the_largest_command) {
   const std::string great(limits::kValueBytesMax, 'v');
   // Test a single put, and a batch of the maximum request size.
   for (const size_t count : {size_t{1}, size_t{2}}) {
@@ -117,7 +117,7 @@ TEST(kv_history, the_greatest_command_is_there_for_who_has_read_all_before) {
   }
 }
 
-TEST(kv_history, great_changes_are_bounded_and_the_newest_stay) {
+TEST(kv_history, large_changes_are_limited_in_total_size_and_the_newest_are_kept) {
   const std::string great(limits::kValueBytesMax, 'v');
   History history;
   for (int command = 0; command < 20; ++command) {
@@ -128,7 +128,7 @@ TEST(kv_history, great_changes_are_bounded_and_the_newest_stay) {
   EXPECT_GT(history.begin(), Revision());
 }
 
-TEST(kv_history, a_command_that_removes_more_than_fits_says_of_the_rest_only_that_it_went) {
+TEST(kv_history, a_large_deletion_keeps_previous_values_only_up_to_the_size_limit) {
   const std::string great(History::kPreviousBytesMax / 16, 'v');
   History history;
   append(history, 100, "", great);

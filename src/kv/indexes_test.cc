@@ -53,7 +53,7 @@ TEST_F(KvIndexes, a_command_yields_after_each_large_document_that_it_parses) {
   EXPECT_EQ(yielder.count, 3);
 }
 
-TEST_F(KvIndexes, building_misses_no_write_behind_its_cursor) {
+TEST_F(KvIndexes, an_index_build_misses_no_write_behind_its_cursor) {
   set("b", R"({"n":1})");
   set("c", R"({"n":2})");
   ASSERT_TRUE(*indexes.create(by_n, true));
@@ -64,7 +64,7 @@ TEST_F(KvIndexes, building_misses_no_write_behind_its_cursor) {
   EXPECT_EQ((*indexes.find_ready(kShop, "n"))->entries, 3u);
 }
 
-TEST_F(KvIndexes, an_index_that_is_not_unique_fails_and_names_the_key) {
+TEST_F(KvIndexes, building_a_unique_index_over_duplicates_fails_and_names_the_key) {
   set("a", R"({"n":1})");
   set("b", R"({"n":1})");
   ASSERT_TRUE(*indexes.create(by_n, true));
@@ -74,7 +74,7 @@ TEST_F(KvIndexes, an_index_that_is_not_unique_fails_and_names_the_key) {
   EXPECT_EQ(indexes.create(by_n, true).status().code(), Code::kPreconditionFailed);
 }
 
-TEST_F(KvIndexes, a_unique_index_refuses_what_it_cannot_check_from_level_1_on) {
+TEST_F(KvIndexes, a_unique_index_refuses_uncheckable_values_from_format_level_1_on) {
   const std::string too_long = R"({"n":")" + std::string(510, 'x') + R"("})";
   const std::string too_deep = R"({"n":1,"x":)" + std::string(33, '[') + std::string(33, ']') + "}";
   for (const std::string& value : {too_long, too_deep}) {
@@ -94,7 +94,7 @@ TEST_F(KvIndexes, a_unique_index_refuses_what_it_cannot_check_from_level_1_on) {
   }
 }
 
-TEST_F(KvIndexes, a_name_is_taken_until_the_last_entry_is_gone) {
+TEST_F(KvIndexes, the_name_of_a_dropped_index_is_reserved_until_its_entries_are_deleted) {
   ASSERT_TRUE(*indexes.create(by_n, false));
   EXPECT_FALSE(*indexes.create(by_n, false));
   set("a", R"({"n":1})");

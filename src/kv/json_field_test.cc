@@ -57,7 +57,7 @@ TEST(json_field, one_pass_finds_fields_whose_paths_overlap) {
   EXPECT_EQ(found, "2-312----");
 }
 
-TEST(json_field, what_is_no_json_has_no_fields) {
+TEST(json_field, invalid_json_has_no_fields) {
   const char* const rows[] = {"",
                               R"({"a":1)",
                               R"({"a":1}})",
@@ -85,7 +85,7 @@ TEST(json_field, what_is_no_json_has_no_fields) {
   }
 }
 
-TEST(json_field, what_is_too_deep_is_not_read) {
+TEST(json_field, json_that_is_nested_too_deeply_is_not_parsed) {
   const auto nested = [](size_t depth) {
     return "{\"a\":1,\"b\":" + std::string(depth, '[') + std::string(depth, ']') + "}";
   };
@@ -104,7 +104,7 @@ TEST(json_field, escapes_become_utf8) {
             "A");
 }
 
-TEST(json_field, any_bytes_do_no_harm) {
+TEST(json_field, arbitrary_bytes_are_handled_safely) {
   constexpr std::string_view kBytes = "{}[]\":,\\u0dtrfalsn-1.e+ \n";
   Prng prng(testing::seed(1));
   size_t found = 0;

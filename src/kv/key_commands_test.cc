@@ -37,7 +37,7 @@ TEST_F(KvKeyCommands, the_revision_of_a_put_comes_after_the_expiry_that_it_cause
   EXPECT_EQ(written.version, 1u);
 }
 
-TEST_F(KvKeyCommands, removing_small_keys_counts_against_the_work_of_an_entry) {
+TEST_F(KvKeyCommands, removing_small_keys_counts_against_the_work_limit_of_a_log_entry) {
   for (int number = 0; number < 1'000; ++number) {
     set("kept" + std::to_string(number), "");
     set("short-lived" + std::to_string(number), "", second(101));
@@ -67,7 +67,7 @@ TEST_F(KvKeyCommands, a_batch_beyond_the_quota_writes_nothing) {
   EXPECT_EQ(value_of("a"), "3");
 }
 
-TEST_F(KvKeyCommands, a_bucket_is_forgotten_when_it_is_full_again) {
+TEST_F(KvKeyCommands, a_rate_limit_bucket_is_deleted_once_it_has_refilled) {
   const RateLimit take{.keyspace = kShop, .name = "b"};
   EXPECT_TRUE(std::get<Rated>(take_tokens(keys, take, context.at)).allowed);
   EXPECT_FALSE(std::get<Rated>(take_tokens(keys, take, context.at)).allowed);

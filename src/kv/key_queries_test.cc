@@ -37,7 +37,7 @@ TEST_F(KvKeyQueries, a_scan_skips_expired_keys_and_changes_nothing) {
   EXPECT_EQ(keys.digest(), digest);
 }
 
-TEST_F(KvKeyQueries, changes_and_trails_must_begin_inside_the_history) {
+TEST_F(KvKeyQueries, change_queries_must_start_within_the_retained_history) {
   log.reset(Revision(5));
   set("a", "1");
   for (const auto& [after, code] : {std::pair(4u, Code::kPreconditionFailed),

@@ -12,7 +12,7 @@ namespace {
 
 using KvKeys = KvParts;
 
-TEST_F(KvKeys, a_write_removes_an_expired_key_with_a_change_of_its_own) {
+TEST_F(KvKeys, a_write_to_an_expired_key_records_the_expiry_as_a_separate_change) {
   set("a", "old", second(101));
   context.at = second(101);
   EXPECT_EQ(value_of("a"), "(none)");
@@ -57,7 +57,7 @@ TEST_F(KvKeys, records_expire_in_the_order_of_their_times) {
   EXPECT_EQ(table.size(), 0u);
 }
 
-TEST_F(KvKeys, the_commands_of_an_entry_share_their_work) {
+TEST_F(KvKeys, the_commands_of_a_log_entry_share_one_work_limit) {
   const std::string value(limits::kValueBytesMax, 'x');
   next();
   while (keys.begin(context)) {

@@ -28,7 +28,7 @@ TEST_F(KvKeyspaceCommands, quota_and_compression_have_revisions_of_their_own) {
   EXPECT_EQ(spaces.record(kShop).compress_above, 0u);
 }
 
-TEST_F(KvKeyspaceCommands, a_dropped_keyspace_goes_in_steps_and_leaves_its_record) {
+TEST_F(KvKeyspaceCommands, a_dropped_keyspace_is_deleted_incrementally_but_keeps_its_record) {
   EXPECT_EQ(steps_of(CreateIndex{.keyspace = kShop, .index = "n", .path = "n"}), 1u);
   EXPECT_FALSE(commands.has_work());
   set("a", R"({"n":1})", second(200));
@@ -65,7 +65,7 @@ TEST_F(KvKeyspaceCommands, a_drop_covers_the_databases_of_its_keyspace_and_no_ot
   EXPECT_EQ(spaces.usage(neighbour).keys, 1u);
 }
 
-TEST(KvDatabases, each_has_its_own_id_and_only_the_rights_of_its_keyspace) {
+TEST(KvDatabases, each_database_has_its_own_id_and_only_the_rights_of_its_keyspace) {
   const auto service = static_cast<uint8_t>(ServiceId::kKv);
   for (const uint32_t number : {0u, 1u, 7u, kBeforeDatabases}) {
     const Caller owner("owner", {{service, false, number, "", rights::kAll}});
@@ -80,7 +80,7 @@ TEST(KvDatabases, each_has_its_own_id_and_only_the_rights_of_its_keyspace) {
   }
 }
 
-TEST_F(KvKeyspaceCommands, work_is_found_again_after_a_restore) {
+TEST_F(KvKeyspaceCommands, pending_background_work_resumes_after_a_restore) {
   set("a", "1");
   ASSERT_TRUE(*indexes.create({.keyspace = kShop, .index = "n", .path = "n"}, true));
   commands.find_work();

@@ -72,7 +72,7 @@ class KeyspacesTest : public ::testing::TestWithParam<bool> {
   std::set<GroupId> groups;
 };
 
-TEST_P(KeyspacesTest, one_partition_is_one_group_and_more_spread) {
+TEST_P(KeyspacesTest, each_partition_of_a_keyspace_is_in_a_different_group) {
   ASSERT_TRUE(create("one").ok()) << said.to_string();
   EXPECT_EQ(last.settings.stage, Stage::kReady);
   ASSERT_TRUE(create("four", 4).ok());
@@ -100,7 +100,7 @@ TEST_P(KeyspacesTest, keyspaces_hold_different_keys) {
   });
 }
 
-TEST_P(KeyspacesTest, a_quota_is_shared_out_and_may_change) {
+TEST_P(KeyspacesTest, a_quota_is_divided_among_the_partitions_and_can_be_changed) {
   ASSERT_TRUE(create("small", 2, {.keys_max = 10, .bytes_max = {}}).ok());
   const KeyspaceId id = resolve("small");
   size_t stored = 0;
@@ -124,7 +124,7 @@ TEST_P(KeyspacesTest, a_quota_is_shared_out_and_may_change) {
   EXPECT_EQ(stored, 4u);
 }
 
-TEST_P(KeyspacesTest, what_was_dropped_is_gone_and_its_name_free) {
+TEST_P(KeyspacesTest, dropping_a_keyspace_deletes_its_keys_and_frees_its_name) {
   ASSERT_TRUE(create("a").ok());
   const KeyspaceId old = resolve("a");
   ASSERT_TRUE(put(old, "k").ok());
@@ -141,7 +141,7 @@ TEST_P(KeyspacesTest, what_was_dropped_is_gone_and_its_name_free) {
   EXPECT_EQ(said.code(), Code::kInvalidArgument);
 }
 
-TEST_P(KeyspacesTest, what_one_began_another_one_finishes) {
+TEST_P(KeyspacesTest, a_later_call_completes_an_interrupted_create_or_drop) {
   cluster.weather[GroupId(2)] = Status(Code::kUnavailable, "no leader");
   EXPECT_EQ(create("a", 4, {.keys_max = 4, .bytes_max = {}}).code(), Code::kUnavailable);
   (void)resolve("a");
@@ -165,7 +165,7 @@ TEST_P(KeyspacesTest, what_one_began_another_one_finishes) {
   EXPECT_TRUE(create("a").ok()) << said.to_string();
 }
 
-TEST_P(KeyspacesTest, the_list_is_in_order_and_has_the_default) {
+TEST_P(KeyspacesTest, the_list_is_sorted_and_includes_the_default_keyspace) {
   EXPECT_EQ(names(), "default ");
   for (const char* name : {"zebra", "ant", "cow"}) {
     ASSERT_TRUE(create(name).ok());

@@ -157,7 +157,7 @@ Status restore(Hosted& machine, std::string_view image) {
   return machine.restore_end();
 }
 
-TEST(kv_model, replicas_agree_also_through_snapshots_taken_under_change) {
+TEST(kv_model, replicas_agree_even_through_snapshots_taken_during_writes) {
   for (uint64_t seed = 1; seed <= 40; ++seed) {
     Story story(seed);
     Prng prng(testing::seed(seed));
@@ -200,7 +200,7 @@ TEST(kv_model, replicas_agree_also_through_snapshots_taken_under_change) {
   }
 }
 
-TEST(kv_model, a_damaged_image_is_refused_and_leaves_nothing) {
+TEST(kv_model, a_damaged_snapshot_is_refused_and_leaves_an_empty_state) {
   Story story(7);
   std::unique_ptr<Hosted> machine = make();
   for (uint64_t index = 1; index <= 100; ++index) {
@@ -270,7 +270,7 @@ TEST(kv_model, a_watcher_that_follows_the_changes_ends_with_the_same_keys) {
 }
 
 // In any period, a bucket must not grant more than its initial tokens plus the refill.
-TEST(kv_model, a_bucket_never_grants_one_too_many_and_loses_none) {
+TEST(kv_model, a_rate_limit_grants_exactly_the_available_tokens) {
   for (uint64_t seed = 1; seed <= 50; ++seed) {
     Prng prng(testing::seed(seed));
     State state;
@@ -304,7 +304,7 @@ TEST(kv_model, a_bucket_never_grants_one_too_many_and_loses_none) {
 }
 
 // An index must find the same keys as a scan, after any history.
-TEST(kv_model, an_index_finds_what_a_walk_finds) {
+TEST(kv_model, an_index_lookup_matches_a_full_scan) {
   size_t found = 0;
   for (uint64_t seed = 1; seed <= 40; ++seed) {
     Story story(seed);

@@ -23,7 +23,7 @@ std::optional<std::string> ordered(std::string_view json) {
   return bytes;
 }
 
-TEST(ordered, bytes_are_in_the_order_of_values) {
+TEST(ordered_encoding, encoded_bytes_sort_like_their_values) {
   const char* const rows[] = {"null",
                               "false",
                               "true",
@@ -81,7 +81,7 @@ TEST(ordered, bytes_are_in_the_order_of_values) {
   }
 }
 
-TEST(ordered, one_number_has_one_encoding) {
+TEST(ordered_encoding, one_number_has_one_encoding) {
   for (const char* const row : {"100", "1e2", "1E+2", "100.00", "0.1e3", "1000e-1"}) {
     EXPECT_EQ(ordered(row), ordered("100")) << row;
   }
@@ -91,7 +91,7 @@ TEST(ordered, one_number_has_one_encoding) {
   EXPECT_NE(ordered("0.1"), ordered("0.1000000000000000055511151231257827"));
 }
 
-TEST(ordered, what_does_not_fit_is_none) {
+TEST(ordered_encoding, oversized_and_non_scalar_values_have_no_encoding) {
   EXPECT_FALSE(ordered("1e30000").has_value());
   EXPECT_FALSE(ordered("-1e99999999999999999999").has_value());
   EXPECT_FALSE(ordered("1e-30002").has_value());
@@ -103,7 +103,7 @@ TEST(ordered, what_does_not_fit_is_none) {
   EXPECT_FALSE(ordered('"' + std::string(100'000, 'x') + '"').has_value());
 }
 
-TEST(ordered, integers_of_any_size_keep_their_order) {
+TEST(ordered_encoding, integers_of_any_size_keep_their_order) {
   Prng prng(testing::seed(1));
   std::vector<int64_t> numbers;
   for (int at = 0; at < 2'000; ++at) {
@@ -120,7 +120,7 @@ TEST(ordered, integers_of_any_size_keep_their_order) {
   }));
 }
 
-TEST(ordered, any_bytes_do_no_harm) {
+TEST(ordered_encoding, arbitrary_bytes_are_handled_safely) {
   Prng prng(testing::seed(2));
   for (int round = 0; round < 100'000; ++round) {
     std::string bytes(prng.below(12), 0);

@@ -52,7 +52,7 @@ void expect_back(std::string_view value) {
   ASSERT_EQ(back, "before" + std::string(value));
 }
 
-TEST(packed, every_value_comes_back) {
+TEST(value_compression, every_value_round_trips) {
   Prng prng(testing::seed(1));
   for (size_t size = 0; size < 600; ++size) {
     expect_back(random_text(prng, size));
@@ -66,7 +66,7 @@ TEST(packed, every_value_comes_back) {
   }
 }
 
-TEST(packed, only_what_shrinks_by_an_eighth_is_packed) {
+TEST(value_compression, a_value_is_compressed_only_if_it_shrinks_by_an_eighth) {
   Prng prng(testing::seed(2));
   std::string packed;
   EXPECT_FALSE(pack("", packed));
@@ -80,7 +80,7 @@ TEST(packed, only_what_shrinks_by_an_eighth_is_packed) {
 }
 
 // Compressed bytes are stored in snapshots and count in digests, so the encoder must not change.
-TEST(packed, the_bytes_stay) {
+TEST(value_compression, the_compressed_format_is_stable) {
   std::string packed;
   EXPECT_TRUE(pack(std::string(40, 'a'), packed));
   EXPECT_EQ(packed, std::string("\x1f"
@@ -102,7 +102,7 @@ TEST(packed, the_bytes_stay) {
   }
 }
 
-TEST(packed, a_wrong_size_or_a_cut_is_seen) {
+TEST(value_compression, a_wrong_size_or_truncation_is_detected) {
   Prng prng(testing::seed(4));
   const std::string value = random_text(prng, 2'000);
   std::string packed;
@@ -116,7 +116,7 @@ TEST(packed, a_wrong_size_or_a_cut_is_seen) {
   }
 }
 
-TEST(packed, any_bytes_do_no_harm) {
+TEST(value_compression, arbitrary_bytes_are_handled_safely) {
   Prng prng(testing::seed(5));
   std::string packed;
   ASSERT_TRUE(pack(random_text(prng, 500), packed));

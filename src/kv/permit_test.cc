@@ -18,7 +18,7 @@ using Write = std::variant<Put, PutMany, DeleteRange, RateLimit, ExpireDue, Crea
 Caller with(uint8_t bits) { return {"ada", {{kKv, false, 0, "a/", bits}}}; }
 
 // The table lists the rights that each command needs on the keys under "a/".
-TEST(permit, each_command_needs_its_rights) {
+TEST(kv_permissions, each_command_needs_its_rights) {
   const std::string_view in = "a/1";
   const Condition is_value = {Condition::Kind::kValue, 0, "x"};
   const struct {
@@ -53,7 +53,7 @@ TEST(permit, each_command_needs_its_rights) {
   }
 }
 
-TEST(permit, each_query_needs_reading) {
+TEST(kv_permissions, each_query_needs_read_permission) {
   const Query kRows[] = {Get{.key = "a/1"}, GetMany{.keys = {"a/1", "a/2"}},
                          Scan{.range = {"a/", "a0"}}, Changes{.prefix = "a/b"}};
   const Caller reader = with(rights::kRead);
@@ -64,7 +64,7 @@ TEST(permit, each_query_needs_reading) {
   }
 }
 
-TEST(permit, one_key_outside_refuses_the_whole) {
+TEST(kv_permissions, one_forbidden_key_refuses_the_whole_command) {
   const Caller caller = with(rights::kAll);
   const Write kCommands[] = {
       Put{.key = "b"},
@@ -90,7 +90,7 @@ TEST(permit, one_key_outside_refuses_the_whole) {
   }
 }
 
-TEST(permit, an_index_speaks_of_the_whole_keyspace) {
+TEST(kv_permissions, an_index_needs_rights_on_the_whole_keyspace) {
   const Caller reader("ada", {{kKv, false, 0, "", rights::kRead}});
   EXPECT_TRUE(permit(&reader, Query(Find{.index = "i"})).ok());
   EXPECT_FALSE(permit(&reader, Command(CreateIndex{.index = "i", .path = "a"})).ok());
@@ -100,7 +100,7 @@ TEST(permit, an_index_speaks_of_the_whole_keyspace) {
   EXPECT_FALSE(permit(&admin, Query(Find{.index = "i"})).ok());
 }
 
-TEST(permit, nobody_in_particular_may_do_everything) {
+TEST(kv_permissions, a_request_without_a_caller_is_not_restricted) {
   EXPECT_TRUE(permit(nullptr, Put{.key = "b"}).ok());
   EXPECT_TRUE(permit(nullptr, Stats{}).ok());
 }

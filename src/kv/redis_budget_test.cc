@@ -97,7 +97,7 @@ class KvBudget : public ::testing::Test {
   bool shares_entry = false;
 };
 
-TEST_F(KvBudget, a_command_with_too_many_steps_is_undone) {
+TEST_F(KvBudget, a_command_that_exceeds_its_step_budget_is_undone) {
   start(kSteps);
   run("zadd z" + numbered(500, " 1 m"));
   run("sadd s" + numbered(500, " m"));
@@ -115,7 +115,7 @@ TEST_F(KvBudget, a_command_with_too_many_steps_is_undone) {
                  {.kind = kAtomic});
 }
 
-TEST_F(KvBudget, the_commands_of_a_transaction_or_a_script_share_the_steps) {
+TEST_F(KvBudget, the_commands_of_a_transaction_or_a_script_share_one_step_budget) {
   start(kSteps);
   run("set text " + times(300, "0"));
   EXPECT_EQ(run("lcs text text len"), ":300\r\n");
@@ -169,7 +169,7 @@ TEST_F(KvBudget, the_cost_of_a_notification_does_not_grow_with_the_patterns) {
   EXPECT_EQ(run("set a 1"), "+OK\r\n");
 }
 
-TEST_F(KvBudget, a_bit_of_a_large_value_is_cheap) {
+TEST_F(KvBudget, accessing_one_bit_of_a_large_value_is_cheap) {
   start(kSteps);
   run("setbit bits 8000000 1");
   EXPECT_EQ(run(times(1'000, "getbit bits 1;"), {.kind = kAtomic}), times(1'000, ":0\r\n"));
@@ -182,7 +182,7 @@ TEST_F(KvBudget, a_pipeline_ends_after_a_long_command_which_has_the_whole_budget
             times(30, "+OK\r\n") + ":620\r\n");
 }
 
-TEST_F(KvBudget, an_entry_takes_no_run_after_a_long_one) {
+TEST_F(KvBudget, a_log_entry_refuses_further_pipelines_after_an_expensive_one) {
   start(kSteps);
   run("set text " + times(300, "0"));
   shares_entry = true;
@@ -192,7 +192,7 @@ TEST_F(KvBudget, an_entry_takes_no_run_after_a_long_one) {
   EXPECT_EQ(run("incr n"), ":1\r\n");
 }
 
-TEST_F(KvBudget, a_sort_pauses_although_its_comparisons_are_charged_in_advance) {
+TEST_F(KvBudget, a_sort_yields_although_its_comparisons_are_charged_in_advance) {
   start({});
   run("rpush l" + numbered(4'096, " "));
   yielder.count = 0;

@@ -39,7 +39,7 @@ class KvRedisPart : public KvParts {
   RedisPart part{keys, log, rows, undo, {}};
 };
 
-TEST_F(KvRedisPart, a_query_ends_at_the_first_write) {
+TEST_F(KvRedisPart, a_read_only_pipeline_stops_at_the_first_write) {
   set("a", "1");
   const std::string commands = encoded_words({"GET", "a"}) + encoded_words({"DEL", "a"});
   const auto ran =
@@ -49,7 +49,7 @@ TEST_F(KvRedisPart, a_query_ends_at_the_first_write) {
   EXPECT_EQ(value_of("a"), "1");
 }
 
-TEST_F(KvRedisPart, a_popped_element_comes_back_unless_it_is_released) {
+TEST_F(KvRedisPart, a_popped_element_is_put_back_unless_the_pop_is_acknowledged) {
   EXPECT_EQ(reply_to({"RPUSH", "l", "x"}), ":1\r\n");
   reply_to({"BLPOP", "l", "0"}, {.kind = kv::Run::Kind::kBlocking, .pop_id = "connection"});
   EXPECT_EQ(reply_to({"LLEN", "l"}), ":0\r\n");

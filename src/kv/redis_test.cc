@@ -55,7 +55,7 @@ class KvRedis : public ::testing::Test {
   redis::Rig rig_;
 };
 
-TEST_F(KvRedis, the_rows_of_a_removed_collection_go_in_steps_and_free_the_quota_at_once) {
+TEST_F(KvRedis, a_deleted_collection_frees_its_quota_at_once_and_its_rows_incrementally) {
   push("l", 2'500, std::string(600, 'e'));  // each has a row of its own
   EXPECT_EQ(rig_("del l"), ":1");
   EXPECT_EQ(state().usage().bytes, 0u);
@@ -64,7 +64,7 @@ TEST_F(KvRedis, the_rows_of_a_removed_collection_go_in_steps_and_free_the_quota_
   EXPECT_EQ(state().digest(), mix64(state().revision().value())) << "the table is empty";
 }
 
-TEST_F(KvRedis, a_command_that_passes_a_quota_is_undone_with_its_history) {
+TEST_F(KvRedis, a_command_that_exceeds_a_quota_is_undone_with_its_history) {
   rig_.apply(bytes_of(SetKeyspace{.revision = 1, .bytes_max = 1'000}));
   push("l", 10);
   const Revision before = state().revision();
@@ -101,7 +101,7 @@ TEST_F(KvRedis, a_quota_that_expired_keys_fill_is_not_reported_as_exceeded) {
   EXPECT_EQ(rig_("set new v"), "+OK");
 }
 
-TEST_F(KvRedis, a_script_that_meets_a_limit_of_ours_is_undone_even_if_it_catches_the_error) {
+TEST_F(KvRedis, a_script_that_hits_a_server_limit_is_undone_even_if_it_catches_the_error) {
   push("waiting", 2);
   rig_.apply(bytes_of(SetKeyspace{.revision = 1, .keys_max = 1}));
   const std::pair<std::string, std::string> cases[] = {
@@ -120,7 +120,7 @@ TEST_F(KvRedis, a_script_that_meets_a_limit_of_ours_is_undone_even_if_it_catches
   }
 }
 
-TEST_F(KvRedis, only_the_sum_of_a_script_counts_for_the_quota) {
+TEST_F(KvRedis, only_the_net_growth_of_a_script_counts_against_the_quota) {
   push("waiting", 1);
   rig_.apply(bytes_of(SetKeyspace{.revision = 1, .keys_max = 1}));
   rig_.run({"eval", "redis.call('rpush', 'active', 'job') redis.call('lpop', 'waiting')", "0"});
@@ -143,7 +143,7 @@ TEST_F(KvRedis, a_transaction_that_copies_too_much_is_undone_and_a_pipeline_paus
   EXPECT_LE(state().usage().keys, 3u);
 }
 
-TEST_F(KvRedis, effects_that_meet_another_state_or_stamp_do_nothing) {
+TEST_F(KvRedis, script_effects_are_rejected_if_the_state_or_the_timestamp_differs) {
   const std::string script = encoded({"eval", "return redis.call('incr', 'n')", "0"});
   const ApplyContext context{.at = rig_.now, .index = Index(1'000)};
   SpeculationResult result;
@@ -163,7 +163,7 @@ TEST_F(KvRedis, effects_that_meet_another_state_or_stamp_do_nothing) {
   EXPECT_EQ(rig_("get n"), "7");
 }
 
-TEST_F(KvRedis, a_popped_element_goes_back_unless_its_hold_is_released) {
+TEST_F(KvRedis, a_blocking_pop_is_undone_unless_it_is_acknowledged) {
   rig_("rpush l a b c");
   rig_.pop_id = "connection-one--1";
   EXPECT_EQ(rig_("blpop l 0"), "*2 l a");
@@ -183,7 +183,7 @@ TEST_F(KvRedis, a_popped_element_goes_back_unless_its_hold_is_released) {
   EXPECT_FALSE(rig_.last.has_unacked_pop);
 }
 
-TEST_F(KvRedis, the_subscriptions_of_a_silent_listener_go) {
+TEST_F(KvRedis, the_subscriptions_of_an_unresponsive_node_expire) {
   rig_("_subscribe 7 c news 2");
   rig_("_subscribe 8 p n* 1");
   EXPECT_EQ(rig_("publish news hello"), ":3");
@@ -195,7 +195,7 @@ TEST_F(KvRedis, the_subscriptions_of_a_silent_listener_go) {
   EXPECT_EQ(state().digest(), digest);
 }
 
-TEST_F(KvRedis, messages_outlast_large_writes_but_not_an_undo) {
+TEST_F(KvRedis, published_messages_survive_large_writes_but_not_a_rollback) {
   rig_.checks_invariants = false;
   rig_("_subscribe 7 c news 1");
   const Revision before = state().revision();
@@ -264,7 +264,7 @@ TEST_F(KvRedis, lfu_keeps_the_keys_that_were_read_often_although_others_are_newe
   EXPECT_EQ(rig_("exists hot0 hot1 hot2"), ":0") << "the counts decay";
 }
 
-TEST_F(KvRedis, a_shrink_evicts_only_keys_that_the_policy_allows_and_ends_after_a_second) {
+TEST_F(KvRedis, eviction_removes_only_keys_that_the_policy_allows_and_stops_after_a_second) {
   rig_.checks_invariants = false;
   const std::string value(500, 'v');
   for (int at = 0; at < 3'000; ++at) {
@@ -315,7 +315,7 @@ TEST_F(KvRedis, a_reader_cannot_fill_the_memory_with_cached_scripts) {
   EXPECT_LT(state().memory().used_bytes, 14u << 20);
 }
 
-TEST_F(KvRedis, a_shrink_sweeps_garbage_before_it_evicts) {
+TEST_F(KvRedis, garbage_is_collected_before_keys_are_evicted) {
   rig_("_set maxmemory-policy allkeys-lru");
   rig_("set kept v");
   push("l", 100, std::string(600, 'e'));
@@ -373,7 +373,7 @@ TEST_F(KvRedis, while_memory_is_short_a_script_may_add_data_only_to_drain_a_queu
 }
 
 // The rig compares the digest after each speculative execution; invariants cover derived data.
-TEST_F(KvRedis, a_trial_undoes_whatever_a_script_does) {
+TEST_F(KvRedis, speculative_execution_undoes_every_write_of_a_script) {
   rig_.apply(bytes_of(CreateIndex{.index = "i", .path = "n", .unique = true}));
   rig_.apply(bytes_of(SetKeyspace{.revision = 1, .bytes_max = 4'000}));
   rig_("_subscribe 7 p * 1");

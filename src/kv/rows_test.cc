@@ -29,7 +29,7 @@ class KvRows : public ::testing::Test {
   Rows rows{table, log};
 };
 
-TEST_F(KvRows, a_small_collection_goes_at_once_and_a_large_one_in_steps) {
+TEST_F(KvRows, a_small_collection_is_deleted_at_once_and_a_large_one_incrementally) {
   fill(1, 16);
   fill(2, 30);
   rows.drop({.id = 1});
@@ -43,7 +43,7 @@ TEST_F(KvRows, a_small_collection_goes_at_once_and_a_large_one_in_steps) {
   EXPECT_EQ(table.size(), 0u);
 }
 
-TEST_F(KvRows, a_connection_has_only_the_hold_of_its_last_pop) {
+TEST_F(KvRows, only_the_last_pop_of_a_connection_stays_unacknowledged) {
   const std::string first = std::string(16, 'c') + "1";
   const std::string later = std::string(16, 'c') + "2";
   rows.add_unacked_pop(
@@ -71,7 +71,7 @@ TEST_F(KvRows, a_listener_is_known_while_it_has_a_subscription) {
   EXPECT_EQ(table.size(), 0u);
 }
 
-TEST_F(KvRows, eviction_follows_the_setting_on_the_shelf) {
+TEST_F(KvRows, eviction_follows_the_stored_policy_setting) {
   const std::string key = meta_row_key(redis::MetaRows::kSettings, redis::kPolicySetting);
   const Eviction& eviction = rows.eviction();
   put(key, "volatile-lru");

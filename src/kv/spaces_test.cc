@@ -45,7 +45,7 @@ TEST_F(KvSpaces, the_databases_share_the_quota_of_the_default_keyspace) {
   EXPECT_EQ(spaces.check_room(keyspace_of({}, 1), 1, 1).code(), Code::kQuotaExceeded);
 }
 
-TEST_F(KvSpaces, a_keyspace_that_evicts_may_be_over_its_quota_but_not_by_one_value) {
+TEST_F(KvSpaces, an_evicting_keyspace_may_exceed_its_quota_but_a_single_value_may_not) {
   spaces.put(kShop, {.bytes_max = 100});
   spaces.count(kShop, {.keys = 1, .bytes = 100});
   eviction.add_policy(kShop, "allkeys-lru");

@@ -404,7 +404,7 @@ class KvScript final : public testing::Script {
   std::vector<std::unique_ptr<Line>> lines_;
 };
 
-TEST(kv, transcripts) {
+TEST(kv, behaviour_matches_the_transcripts) {
   testing::check_transcripts(QUORATE_TESTDATA, [] { return std::make_unique<KvScript>(); });
 }
 

@@ -12,7 +12,7 @@ namespace {
 
 using KvUndo = KvParts;
 
-TEST_F(KvUndo, all_that_follows_from_a_key_comes_back_with_it) {
+TEST_F(KvUndo, an_undo_restores_the_usage_expiry_and_index_entries_of_a_key) {
   ASSERT_TRUE(*indexes.create({.keyspace = kShop, .index = "n", .path = "n"}, false));
   set("a", R"({"n":1})", second(200));
   const uint64_t digest = keys.digest();
@@ -44,7 +44,7 @@ TEST_F(KvUndo, an_inner_change_is_kept_only_if_the_outer_one_is) {
   EXPECT_EQ(log.revision(), Revision());
 }
 
-TEST_F(KvUndo, a_long_undo_pauses) {
+TEST_F(KvUndo, a_long_undo_yields) {
   struct Counted final : Yielder {
     bool maybe_yield() override { return ++count > 0; }
     int count = 0;

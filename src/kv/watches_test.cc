@@ -105,7 +105,7 @@ class WatchesTest : public ::testing::TestWithParam<bool> {
   Instant now;
 };
 
-TEST_P(WatchesTest, changes_come_in_order_with_what_was_before) {
+TEST_P(WatchesTest, changes_arrive_in_order_with_their_previous_values) {
   put("{a}1", "old");
   const auto notes = watch("{a}");
   EXPECT_EQ(notes->positions.size(), 1u) << "a whole tag is one group";
@@ -120,7 +120,7 @@ TEST_P(WatchesTest, changes_come_in_order_with_what_was_before) {
                                 "{a}2 expired was x", "{a}2=y"}));
 }
 
-TEST_P(WatchesTest, a_prefix_without_a_tag_covers_all_groups) {
+TEST_P(WatchesTest, a_prefix_without_a_hash_tag_covers_all_groups) {
   const auto notes = watch("k");
   EXPECT_EQ(notes->positions.size(), kGroups);
   for (int number = 0; number < 20; ++number) {
@@ -130,7 +130,7 @@ TEST_P(WatchesTest, a_prefix_without_a_tag_covers_all_groups) {
   EXPECT_EQ(notes->said.size(), 20u);
 }
 
-TEST_P(WatchesTest, a_watch_goes_on_from_the_positions_of_another_one) {
+TEST_P(WatchesTest, a_watch_can_resume_from_the_cursor_of_another_watch) {
   const auto first = watch("k");
   put("k1", "1");
   poll();
@@ -146,7 +146,7 @@ TEST_P(WatchesTest, a_watch_goes_on_from_the_positions_of_another_one) {
   EXPECT_EQ(second->said, (Lines{"k2=2", "k3=3"}));
 }
 
-TEST_P(WatchesTest, a_reader_without_room_loses_nothing) {
+TEST_P(WatchesTest, a_reader_with_a_full_buffer_loses_no_change) {
   const auto notes = watch("{a}");
   notes->room = false;
   put("{a}1", "1");
@@ -168,7 +168,7 @@ TEST_P(WatchesTest, a_reader_that_has_left_is_forgotten) {
   EXPECT_EQ(notes->said, Lines{});
 }
 
-TEST_P(WatchesTest, what_was_compacted_is_an_error_that_says_so) {
+TEST_P(WatchesTest, watching_from_a_compacted_revision_is_an_error) {
   const auto notes = watch("{a}");
   const Positions begun = notes->positions;
   notes->room = false;
@@ -213,7 +213,7 @@ TEST_P(WatchesTest, no_write_ends_a_watch_that_is_up_to_date) {
   EXPECT_EQ(notes->said.size(), 7u);
 }
 
-TEST(watches, one_poll_serves_some_of_a_crowd_and_the_next_the_others) {
+TEST(watches, many_watches_are_served_in_turns_over_several_polls) {
   Cluster roomy;
   Api roomy_api{roomy};
   Watches polled{roomy_api};
@@ -236,7 +236,7 @@ TEST(watches, one_poll_serves_some_of_a_crowd_and_the_next_the_others) {
   EXPECT_EQ(served(), 50);
 }
 
-TEST_P(WatchesTest, positions_that_are_not_of_the_watch_are_refused) {
+TEST_P(WatchesTest, a_cursor_that_does_not_match_the_watch_is_refused) {
   put("{a}1", "1");
   const GroupId group = api.group_of("{a}1");
   EXPECT_EQ(watch("{a}", {{group, Revision(99)}})->end.code(), Code::kInvalidArgument);
@@ -245,7 +245,7 @@ TEST_P(WatchesTest, positions_that_are_not_of_the_watch_are_refused) {
   EXPECT_TRUE(watch("{a}", {{group, {}}})->end.ok());
 }
 
-TEST_P(WatchesTest, weather_delays_a_watch_and_ends_only_its_start) {
+TEST_P(WatchesTest, an_environment_error_fails_a_new_watch_but_only_delays_a_running_one) {
   const auto notes = watch("{a}");
   const GroupId group = api.group_of("{a}1");
   put("{a}1", "1");
@@ -257,7 +257,7 @@ TEST_P(WatchesTest, weather_delays_a_watch_and_ends_only_its_start) {
   EXPECT_EQ(notes->said, Lines{"{a}1=1"});
 }
 
-TEST_P(WatchesTest, a_reader_that_cannot_announce_its_room_is_tried_again_soon) {
+TEST_P(WatchesTest, a_full_reader_that_cannot_signal_free_space_is_polled_again_soon) {
   const auto notes = watch("{a}");
   notes->room = notes->announces_room = false;
   put("{a}1", "1");
@@ -283,7 +283,7 @@ TEST_P(WatchesTest, revoked_rights_end_a_busy_watch_at_once_and_a_quiet_one_with
   EXPECT_TRUE(watches.loop().empty());
 }
 
-TEST_P(WatchesTest, a_watch_follows_its_replica_away_and_back) {
+TEST_P(WatchesTest, a_watch_continues_when_the_local_replica_is_removed_and_added_again) {
   const auto notes = watch("{a}");
   poll();
   Lines expected;

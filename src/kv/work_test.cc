@@ -92,7 +92,7 @@ TEST_F(KvWork, a_batch_whose_values_cost_too_much_to_index_is_refused) {
   EXPECT_EQ(code_of(apply(PutMany{.items = {{"x", value}, {"y", "v"}}})), Code::kOk);
 }
 
-TEST_F(KvWork, a_large_value_is_not_copied_again_and_again_between_others) {
+TEST_F(KvWork, a_transaction_that_repeatedly_copies_a_large_value_is_refused) {
   put("big", 8 * kMebibyte);
   Txn txn;
   for (int i = 0; i < 100; ++i) {
@@ -108,7 +108,7 @@ TEST_F(KvWork, a_large_value_is_not_copied_again_and_again_between_others) {
   EXPECT_EQ(request(txn), Code::kOk) << "small ones may be";
 }
 
-TEST_F(KvWork, the_commands_of_one_entry_share_what_a_step_may_cost) {
+TEST_F(KvWork, the_commands_of_one_log_entry_share_one_work_limit) {
   put("big", 8 * kMebibyte - 100);
   ++index_;
   int done = 0;
@@ -152,7 +152,7 @@ TEST_F(KvWork, a_replica_that_is_restored_forgets_the_work_of_its_last_entry) {
 
 // A command's work limit depends on whether there are indexes. A replica that restarts between two
 // steps of a drop knows only what is in the table.
-TEST_F(KvWork, a_replica_that_restarts_during_a_drop_refuses_what_the_others_refuse) {
+TEST_F(KvWork, a_replica_that_restarts_during_a_drop_refuses_the_same_writes_as_its_peers) {
   const KeyspaceId dropped(7);
   (void)apply(CreateIndex{.keyspace = dropped, .index = "ages", .path = "age"});
   for (const std::string_view key : {"a", "b", "c"}) {

@@ -8,7 +8,7 @@ namespace {
 
 constexpr size_t kFree = ByteBudget::kFreeBytes;
 
-TEST(byte_budget, is_shared_by_all_and_a_little_is_free) {
+TEST(byte_budget, connections_share_the_budget_beyond_a_small_free_allowance) {
   const auto budget = std::make_shared<ByteBudget>(1000);
   ByteShare first(budget);
   ByteShare second(budget);
@@ -23,7 +23,7 @@ TEST(byte_budget, is_shared_by_all_and_a_little_is_free) {
   EXPECT_EQ(budget->room(), 1000u);
 }
 
-TEST(byte_budget, a_share_gives_back_what_it_held_once) {
+TEST(byte_budget, a_share_releases_its_bytes_exactly_once) {
   const auto budget = std::make_shared<ByteBudget>(1000);
   {
     ByteShare first(budget);

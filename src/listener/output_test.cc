@@ -19,7 +19,7 @@ std::string text_of(const std::vector<boost::asio::const_buffer>& buffers) {
   return text;
 }
 
-TEST(output, short_answers_share_a_piece_and_long_ones_are_not_copied) {
+TEST(output, short_responses_share_a_buffer_and_long_ones_are_not_copied) {
   Output output;
   output.end() += "one ";
   output.add("two");
@@ -33,7 +33,7 @@ TEST(output, short_answers_share_a_piece_and_long_ones_are_not_copied) {
   EXPECT_EQ(buffers[1].data(), at);
 }
 
-TEST(output, a_write_takes_a_bounded_part_that_nothing_moves) {
+TEST(output, a_write_gets_a_bounded_chunk_whose_address_stays_stable) {
   Output output;
   output.end() = "short";
   const std::vector<boost::asio::const_buffer> small = output.begin_write();
@@ -51,7 +51,7 @@ TEST(output, a_write_takes_a_bounded_part_that_nothing_moves) {
   EXPECT_LT(text_of(output.begin_write()).size(), 1'000'000u);
 }
 
-TEST(output, everything_leaves_once_and_in_order_however_it_is_written) {
+TEST(output, all_bytes_are_sent_once_and_in_order_however_the_writes_are_split) {
   Prng random(testing::seed(1));
   Output output;
   std::string expected;

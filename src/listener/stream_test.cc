@@ -79,7 +79,7 @@ class PlainStreams : public ::testing::Test {
   size_t written_ = 0;
 };
 
-TEST_F(PlainStreams, a_read_waits_for_bytes_and_is_told_once) {
+TEST_F(PlainStreams, a_read_waits_for_data_and_completes_once) {
   read(100);
   run();
   EXPECT_EQ(reads_, 0);
@@ -95,7 +95,7 @@ TEST_F(PlainStreams, a_read_waits_for_bytes_and_is_told_once) {
   EXPECT_EQ(got_, "more");
 }
 
-TEST_F(PlainStreams, what_did_not_fit_into_a_read_is_there_for_the_next) {
+TEST_F(PlainStreams, bytes_that_do_not_fit_into_a_read_are_kept_for_the_next) {
   say("abcdefgh");
   for (const char* expected : {"abc", "def", "gh"}) {
     read(3);
@@ -106,7 +106,7 @@ TEST_F(PlainStreams, what_did_not_fit_into_a_read_is_there_for_the_next) {
 }
 
 // The kernel reports EOF only once, possibly in the same event as the last bytes.
-TEST_F(PlainStreams, an_end_that_came_with_the_last_bytes_is_not_missed) {
+TEST_F(PlainStreams, an_eof_that_arrives_with_the_last_bytes_is_not_missed) {
   say("last");
   peer_.shutdown(tcp::socket::shutdown_send);
   read(100);
@@ -118,7 +118,7 @@ TEST_F(PlainStreams, an_end_that_came_with_the_last_bytes_is_not_missed) {
   EXPECT_EQ(error_, asio::error::eof);
 }
 
-TEST_F(PlainStreams, a_write_that_the_socket_does_not_take_ends_when_the_peer_has_read) {
+TEST_F(PlainStreams, a_write_to_a_full_socket_completes_when_the_peer_has_read) {
   const std::string large(8'000'000, 'x');
   write(large);
   run();
@@ -130,7 +130,7 @@ TEST_F(PlainStreams, a_write_that_the_socket_does_not_take_ends_when_the_peer_ha
   EXPECT_FALSE(write_error_);
 }
 
-TEST_F(PlainStreams, write_now_takes_what_fits_and_write_goes_on_behind_it) {
+TEST_F(PlainStreams, an_asynchronous_write_continues_after_a_partial_immediate_write) {
   const std::string large(8'000'000, 'y');
   const size_t taken = stream_->write_now(asio::buffer(large));
   ASSERT_GT(taken, 0u);
@@ -143,7 +143,7 @@ TEST_F(PlainStreams, write_now_takes_what_fits_and_write_goes_on_behind_it) {
   EXPECT_EQ(writes_, 1);
 }
 
-TEST_F(PlainStreams, close_ends_what_is_under_way_later_and_with_an_error) {
+TEST_F(PlainStreams, close_fails_pending_operations_asynchronously) {
   const std::string large(8'000'000, 'x');
   read(100);
   write(large);
@@ -157,7 +157,7 @@ TEST_F(PlainStreams, close_ends_what_is_under_way_later_and_with_an_error) {
 }
 
 // One poll reports both streams as ready, and the first one's callback destroys the second.
-TEST_F(PlainStreams, a_stream_that_is_gone_is_not_told_of_what_came_for_it) {
+TEST_F(PlainStreams, a_destroyed_stream_gets_no_callbacks) {
   tcp::acceptor acceptor(loop_, tcp::endpoint(asio::ip::make_address("127.0.0.1"), 0));
   tcp::socket second_peer(loop_);
   second_peer.connect(acceptor.local_endpoint());

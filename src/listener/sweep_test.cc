@@ -28,7 +28,7 @@ std::vector<uint64_t> numbers_in(const std::vector<std::shared_ptr<uint64_t>>& f
   return numbers;
 }
 
-TEST(Sweep, each_is_seen_once_in_a_round_and_few_at_once) {
+TEST(Sweep, each_connection_is_visited_once_per_round_in_small_batches) {
   Numbers sweep;
   const Numbers::Connections all = connections_of(3 * kFew + 5);
   for (int round = 0; round < 3; ++round) {
@@ -44,7 +44,7 @@ TEST(Sweep, each_is_seen_once_in_a_round_and_few_at_once) {
   }
 }
 
-TEST(Sweep, who_stays_is_seen_though_others_come_and_go) {
+TEST(Sweep, a_lasting_connection_is_visited_while_others_open_and_close) {
   Numbers sweep;
   Numbers::Connections all = connections_of(3 * kFew);
   std::set<uint64_t> seen;
@@ -61,7 +61,7 @@ TEST(Sweep, who_stays_is_seen_though_others_come_and_go) {
   EXPECT_EQ(seen.size(), 3 * kFew + 1);
 }
 
-TEST(Sweep, nobody_is_no_look_too_many) {
+TEST(Sweep, works_with_no_connection_and_with_a_single_connection) {
   Numbers sweep;
   EXPECT_TRUE(sweep.next({}).empty());
   const Numbers::Connections one = connections_of(1);
@@ -69,7 +69,7 @@ TEST(Sweep, nobody_is_no_look_too_many) {
   EXPECT_EQ(sweep.next(one).size(), 1U);
 }
 
-TEST(Sweep, a_round_takes_an_interval_however_many_there_are) {
+TEST(Sweep, a_round_takes_one_interval_for_any_number_of_connections) {
   const Duration interval = Duration::seconds(1);
   EXPECT_EQ(Numbers::pause(interval, 0), interval);
   EXPECT_EQ(Numbers::pause(interval, kFew), interval);

@@ -36,7 +36,7 @@ class OneMachine final : public Proposer {
   uint64_t index_ = 0;
 };
 
-TEST(meta_api, answers_refusals_and_weather_come_back_as_what_they_are) {
+TEST(meta_api, results_command_errors_and_environment_errors_reach_the_caller_unchanged) {
   OneMachine machine;
   Api api(machine);
   Bootstrap bootstrap;

@@ -80,7 +80,7 @@ std::vector<Success> every_success() {
           MapFound{map}};
 }
 
-TEST(meta_codec, every_command_comes_back_as_it_was) {
+TEST(meta_codec, every_command_round_trips) {
   const std::vector<Command> commands = every_command();
   ASSERT_EQ(commands.size(), std::variant_size_v<Command>);
   for (size_t i = 0; i < commands.size(); ++i) {
@@ -91,7 +91,7 @@ TEST(meta_codec, every_command_comes_back_as_it_was) {
   }
 }
 
-TEST(meta_codec, every_query_and_answer_comes_back_as_it_was) {
+TEST(meta_codec, every_query_and_response_round_trips) {
   const std::vector<Query> queries = every_query();
   ASSERT_EQ(queries.size(), std::variant_size_v<Query>);
   for (const Query& query : queries) {
@@ -112,7 +112,7 @@ TEST(meta_codec, every_query_and_answer_comes_back_as_it_was) {
 
 // Bytes in existing logs must keep their meaning: version 2, AddNode, id 4, three addresses, weight
 // 70, replaces 2.
-TEST(meta_codec, the_bytes_of_version_two_stay) {
+TEST(meta_codec, the_encoding_of_version_2_is_stable) {
   EXPECT_EQ(encode_command(AddNode{{NodeId(4), {"a:1", "b:2", ""}, 70}, NodeId(2)}),
             std::string("\x02\x02\x04\x03"
                         "a:1\x03"
@@ -121,7 +121,7 @@ TEST(meta_codec, the_bytes_of_version_two_stay) {
                         14));
 }
 
-TEST(meta_codec, a_cut_or_lengthened_command_is_refused) {
+TEST(meta_codec, a_truncated_or_padded_command_is_refused) {
   for (const Command& command : every_command()) {
     const std::string bytes = encode_command(command);
     for (size_t size = 0; size < bytes.size(); ++size) {

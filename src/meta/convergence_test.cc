@@ -334,7 +334,7 @@ int converge(Cluster& cluster) {
   return -1;
 }
 
-TEST(convergence, after_any_disturbance_all_becomes_as_wanted_and_no_majority_is_lost) {
+TEST(convergence, placement_converges_after_any_disturbance_without_losing_a_majority) {
   for (uint64_t seed = 1; seed <= 150; ++seed) {
     Cluster cluster(seed);
     for (int round = 0; round < 150; ++round) {

@@ -62,7 +62,7 @@ std::string loads_in(const Map& map, bool of_leaders) {
   return text;
 }
 
-TEST(domains, no_group_needs_any_one_of_three_zones) {
+TEST(failure_domains, every_group_survives_the_loss_of_any_one_of_three_zones) {
   for (const char* const sites : {"a a a b b b c c c", "a a a a a a a b c", "a b c d a"}) {
     EXPECT_EQ(stopped_by_worst(sited(sites).map(), &Site::zone), 0u) << sites;
   }
@@ -70,14 +70,14 @@ TEST(domains, no_group_needs_any_one_of_three_zones) {
   EXPECT_EQ(loads_in(sited("a a a a b b c").map(), false), "3 3 3 3 6 6 12");
 }
 
-TEST(domains, no_group_needs_any_one_of_three_hosts) {
+TEST(failure_domains, every_group_survives_the_loss_of_any_one_of_three_hosts) {
   for (const char* const sites :
        {"/1 /1 /2 /2 /3 /3", "a/1 a/1 a/1 a/1 a/2 a/3", "a/1 a/1 a/2 b/3"}) {
     EXPECT_EQ(stopped_by_worst(sited(sites).map(), &Site::host), 0u) << sites;
   }
 }
 
-TEST(domains, leaders_go_to_the_first_zone_that_lives) {
+TEST(failure_domains, leaders_move_to_the_first_preferred_zone_that_is_alive) {
   Topology topology = sited("a a b b c c");
   EXPECT_EQ(topology.apply(SetLeaderZones{{"d"}}, {}).status().code(), Code::kNotFound);
   ASSERT_TRUE(topology.apply(SetLeaderZones{{"b", "c"}}, {}).ok());
@@ -87,7 +87,7 @@ TEST(domains, leaders_go_to_the_first_zone_that_lives) {
   EXPECT_EQ(loads_in(topology.map(), true), "0 0 0 0 6 6");
 }
 
-TEST(domains, a_dead_node_is_evicted_only_if_that_is_safe) {
+TEST(failure_domains, a_dead_node_is_evicted_only_if_that_is_safe) {
   const auto refusal = [](const char* sites, std::initializer_list<uint32_t> dead) {
     Topology topology = sited(sites);
     for (const uint32_t id : dead) {
@@ -105,7 +105,7 @@ TEST(domains, a_dead_node_is_evicted_only_if_that_is_safe) {
   EXPECT_EQ(refusal("a b c", {1}), "no other node is left to take its replicas");
 }
 
-TEST(domains, an_evicted_node_that_returns_gets_its_share_back_unless_it_is_to_leave) {
+TEST(failure_domains, an_evicted_node_that_returns_gets_its_share_back_unless_it_is_to_leave) {
   for (const bool leaves : {false, true}) {
     Topology topology = sited("a a b c");
     ASSERT_TRUE(topology.apply(SetNodeDead{NodeId(1), true}, {}).ok());
@@ -133,7 +133,7 @@ void expect_within_limits(const PlacementRules& rules, const Placement& placemen
   EXPECT_EQ(loads, domains.shares(static_cast<uint32_t>(placement.size()), loads));
 }
 
-TEST(domains, any_series_of_layouts_is_placed_evenly_within_the_limits_and_then_stays) {
+TEST(failure_domains, placement_is_balanced_and_stable_after_any_series_of_topology_changes) {
   Prng prng(7);
   const auto name = [&prng](uint64_t count) { return std::string(prng.below(count), 'a'); };
   for (int history = 0; history < 300 && !HasFailure(); ++history) {

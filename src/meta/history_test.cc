@@ -106,7 +106,7 @@ TEST(meta, replicas_of_any_history_agree_and_keep_the_invariants) {
   }
 }
 
-TEST(meta, an_image_shows_the_moment_of_the_freeze_whatever_happens_meanwhile) {
+TEST(meta, a_snapshot_is_unaffected_by_later_writes) {
   State state;
   ASSERT_TRUE(state.apply(small_cluster(), {Stamp(), Index(1)}).ok());
   for (int i = 0; i < 100; ++i) {
@@ -130,7 +130,7 @@ TEST(meta, an_image_shows_the_moment_of_the_freeze_whatever_happens_meanwhile) {
   EXPECT_NE(state.digest(), digest);
 }
 
-TEST(meta, an_image_with_correct_checksums_but_an_invalid_record_is_refused) {
+TEST(meta, a_snapshot_with_correct_checksums_but_an_invalid_record_is_refused) {
   const auto drain = [](const auto& source) {
     std::string image;
     while (source->next(1000, image)) {
@@ -147,7 +147,7 @@ TEST(meta, an_image_with_correct_checksums_but_an_invalid_record_is_refused) {
   EXPECT_TRUE(state.restore_end().message().ends_with("an invalid record"));
 }
 
-TEST(meta, a_damaged_or_cut_image_is_refused_and_leaves_nothing) {
+TEST(meta, a_damaged_or_truncated_snapshot_is_refused_and_leaves_an_empty_state) {
   State state;
   ASSERT_TRUE(state.apply(small_cluster(), {Stamp(), Index(1)}).ok());
   ASSERT_TRUE(state.apply(CreateObject{ServiceId::kKv, "o", 1, "x"}, {Stamp(), Index(2)}).ok());
@@ -211,7 +211,7 @@ TEST(meta, identifiers_of_removed_nodes_are_never_given_again_even_when_forgotte
   state.check_invariants();
 }
 
-TEST(meta, hosted_it_answers_in_bytes) {
+TEST(meta, the_type_erased_machine_accepts_and_returns_encoded_bytes) {
   const auto hosted = host<State>();
   std::string answer;
   EXPECT_TRUE(hosted->apply(encode_command(small_cluster()), {Stamp(), Index(1)}, &answer));

@@ -139,7 +139,7 @@ TEST(placement, a_change_of_nodes_moves_only_their_share_and_leaves_an_even_spre
 // For any seed and size, the load is balanced to within one replica, and only the necessary share
 // moves. With few groups, some extra replicas may have to move; the test bounds their total over
 // all seeds.
-TEST(placement, many_random_histories_stay_even_and_move_little) {
+TEST(placement, random_membership_changes_keep_the_balance_and_move_few_replicas) {
   int extra_total = 0;
   int moves_total = 0;
   for (uint64_t seed = 1; seed <= 60; ++seed) {
@@ -181,7 +181,7 @@ TEST(placement, many_random_histories_stay_even_and_move_little) {
   EXPECT_LE(extra_total * 100, moves_total * 2) << extra_total << " beyond " << moves_total;
 }
 
-TEST(placement, weights_are_followed_to_within_one) {
+TEST(placement, replica_counts_match_the_node_weights_to_within_one) {
   PlacementRules rules = rules_for({1, 2, 3, 4, 5});
   rules.nodes[0].weight = 200;
   rules.nodes[4].weight = 50;
@@ -200,7 +200,7 @@ struct QuotaRow {
   std::vector<uint32_t> quota;
 };
 
-TEST(placement, quotas_are_shares_rounded_to_who_holds_more_then_to_who_lost_most) {
+TEST(placement, quota_rounding_favours_the_current_holder_and_then_the_largest_remainder) {
   const QuotaRow rows[] = {
       {{1, 1, 1}, 9, 9, {0, 0, 0}, {3, 3, 3}},      {{1, 1, 1}, 10, 9, {0, 0, 0}, {4, 3, 3}},
       {{1, 1, 1}, 10, 9, {3, 4, 0}, {3, 4, 3}},     {{3, 2, 2}, 10, 9, {0, 0, 0}, {4, 3, 3}},

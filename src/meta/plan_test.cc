@@ -55,7 +55,7 @@ LeaderView view_of(const PlanRow& row) {
   return view;
 }
 
-TEST(plan, one_step_at_a_time) {
+TEST(plan, a_membership_change_proceeds_one_step_at_a_time) {
   const PlanRow rows[] = {
       {"nothing to do", "123", "123", "", 1, "23", "23", "(as_wanted)"},
       {"a new node learns first", "124", "123", "", 1, "234", "23", "learner 4 (learners)"},
@@ -90,7 +90,7 @@ TEST(plan, one_step_at_a_time) {
   }
 }
 
-TEST(plan, leadership_moves_to_the_preferred_one_only_when_it_can_and_may) {
+TEST(plan, leadership_moves_to_the_preferred_node_only_when_it_is_ready_and_allowed) {
   Group group;
   group.id = GroupId(1);
   group.wanted = nodes("123");
@@ -108,7 +108,7 @@ TEST(plan, leadership_moves_to_the_preferred_one_only_when_it_can_and_may) {
   EXPECT_EQ(say_step(next_step(group, view)), "(as_wanted)");
 }
 
-TEST(plan, nobody_is_counted_on_who_would_not_vote_after_a_restart) {
+TEST(plan, a_replica_that_could_not_vote_after_a_restart_does_not_count_for_the_quorum) {
   Group group;
   group.id = GroupId(1);
   group.wanted = nodes("124");
@@ -129,7 +129,7 @@ TEST(plan, nobody_is_counted_on_who_would_not_vote_after_a_restart) {
   EXPECT_EQ(say_step(next_step(group, view)), "(no_quorum)") << "the leader itself may be in doubt";
 }
 
-TEST(plan, without_its_turn_a_group_invites_nobody_but_finishes_what_it_began) {
+TEST(plan, a_throttled_group_adds_no_learner_but_finishes_a_move_in_progress) {
   Group group;
   group.id = GroupId(1);
   group.wanted = nodes("124");
@@ -142,7 +142,7 @@ TEST(plan, without_its_turn_a_group_invites_nobody_but_finishes_what_it_began) {
   EXPECT_EQ(say_step(next_step(group, view)), "(changing)");
 }
 
-TEST(plan, in_the_meta_group_all_others_learn_and_a_voter_that_yields_stays_as_learner) {
+TEST(plan, all_non_voters_of_the_meta_group_are_learners_including_demoted_voters) {
   Group group;
   group.id = kMetaGroup;
   group.wanted = nodes("123");
@@ -153,7 +153,7 @@ TEST(plan, in_the_meta_group_all_others_learn_and_a_voter_that_yields_stays_as_l
             "learner 4 (swap)");
 }
 
-TEST(plan, a_wanted_learner_that_does_not_answer_yet_is_waited_for) {
+TEST(plan, the_plan_waits_for_a_new_learner_that_does_not_respond_yet) {
   Group group;
   group.id = kMetaGroup;
   group.wanted = nodes("123");
@@ -297,7 +297,7 @@ std::vector<GroupId> groups(std::vector<uint32_t> numbers) {
   return out;
 }
 
-TEST(plan, turns_go_to_the_first_groups_that_load_no_node_beyond_the_limit) {
+TEST(plan, the_first_groups_that_overload_no_node_are_allowed_to_move) {
   Map map = map_of(6, {moving(1, "124", "123"), moving(2, "134", "123"), moving(3, "123", "123"),
                        moving(4, "125", "126"), moving(5, "234", "123")});
   EXPECT_EQ(turns(map, 1), groups({0, 1, 4})) << "2 and 5 would load node 4 too";
@@ -305,7 +305,7 @@ TEST(plan, turns_go_to_the_first_groups_that_load_no_node_beyond_the_limit) {
   EXPECT_EQ(turns(map, 9), groups({0, 1, 2, 4, 5}));
 }
 
-TEST(plan, a_group_that_cannot_move_holds_up_nobody) {
+TEST(plan, a_group_that_cannot_move_does_not_block_other_groups) {
   Map map = map_of(6, {moving(1, "124", "123"), moving(2, "134", "135")});
   map.node(NodeId(2))->dead = true;
   map.node(NodeId(3))->dead = true;
@@ -316,7 +316,7 @@ TEST(plan, a_group_that_cannot_move_holds_up_nobody) {
   EXPECT_EQ(turns(map, 1), groups({0})) << "the target is dead";
 }
 
-TEST(plan, a_replica_is_created_where_it_is_wanted_and_destroyed_where_the_group_let_it_go) {
+TEST(plan, a_replica_is_created_when_assigned_and_destroyed_after_it_left_its_group) {
   Group unreported = moving(4, "124", "");
   unreported.reported = Reported();
   unreported.birth = nodes("126");

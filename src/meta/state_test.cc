@@ -382,7 +382,7 @@ class MetaScript final : public Script {
   uint64_t index_ = 0;
 };
 
-TEST(meta, transcripts) {
+TEST(meta, behaviour_matches_the_transcripts) {
   state::expect_steps(7'475, [] {
     testing::check_transcripts(QUORATE_TESTDATA, [] { return std::make_unique<MetaScript>(); });
   });

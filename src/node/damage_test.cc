@@ -14,7 +14,7 @@ namespace quorate::node {
 namespace {
 
 // The next vote overwrites the hard state, which then no longer shows the loss.
-TEST_F(OneNode, a_log_that_ends_before_what_was_committed_is_suspect_over_restarts) {
+TEST_F(OneNode, a_log_that_lacks_committed_entries_stays_suspect_across_restarts) {
   ASSERT_TRUE(start().ok());
   ASSERT_TRUE(run_until(Duration::seconds(2), [this] { return leads(kGroup); }));
   const raft::Node& raft = node_->group(kGroup)->raft();
@@ -36,7 +36,7 @@ TEST_F(OneNode, a_log_that_ends_before_what_was_committed_is_suspect_over_restar
   EXPECT_EQ(node_->identity().suspects, std::vector<GroupId>{kGroup});
 }
 
-TEST_F(OneNode, an_applied_entry_that_is_lost_is_replaced_by_a_snapshot_if_nobody_has_it) {
+TEST_F(OneNode, a_snapshot_replaces_a_damaged_applied_entry_that_no_peer_has) {
   ASSERT_TRUE(start().ok());
   const GroupId id = node_->group_of_slot(slot_of("key"));
   ASSERT_TRUE(run_until(Duration::seconds(2), [&] { return leads(id); }));
@@ -65,7 +65,7 @@ TEST_F(OneNode, an_applied_entry_that_is_lost_is_replaced_by_a_snapshot_if_nobod
 // An old snapshot stays on disk if it was being read when the newer one was written. The leader's
 // snapshot may be older still, and must be accepted anyway. A node without peers keeps all files
 // instead, because no one could send it the state.
-TEST_F(OneNode, a_snapshot_older_than_its_log_is_given_up_with_the_log_if_there_are_others) {
+TEST_F(OneNode, a_replica_with_peers_is_discarded_if_its_snapshot_does_not_reach_its_log) {
   options_.snapshot_log_bytes = 8 * 1024;
   options_.snapshot_machine_percent = 1;
   ASSERT_TRUE(start().ok());
@@ -131,7 +131,7 @@ TEST_F(OneNode, a_snapshot_older_than_its_log_is_given_up_with_the_log_if_there_
   EXPECT_EQ(std::count(names.begin(), names.end(), older), 0);
 }
 
-TEST_F(OneNode, an_entry_that_the_disk_refuses_for_a_while_is_there_afterwards) {
+TEST_F(OneNode, an_entry_is_readable_again_after_a_temporary_disk_error) {
   ASSERT_TRUE(start().ok());
   ASSERT_TRUE(
       run_until(Duration::seconds(2), [this] { return leads(kGroup) && leads(GroupId(2)); }));
@@ -160,7 +160,7 @@ TEST_F(OneNode, an_entry_that_the_disk_refuses_for_a_while_is_there_afterwards) 
 
 // The old entry cannot be rewritten into a newer segment. Without a snapshot of its group, the log
 // would grow forever.
-TEST_F(OneNode, a_quiet_group_whose_entry_the_disk_refuses_takes_a_snapshot) {
+TEST_F(OneNode, an_idle_group_with_an_unreadable_entry_takes_a_snapshot) {
   options_.raft.quiet_after = Duration::millis(500);
   options_.snapshot_log_bytes = 512 * 1024;
   options_.snapshot_machine_percent = 0;
@@ -186,7 +186,7 @@ TEST_F(OneNode, a_quiet_group_whose_entry_the_disk_refuses_takes_a_snapshot) {
   EXPECT_TRUE(node_->failure().ok()) << node_->failure().to_string();
 }
 
-TEST_F(OneNode, a_log_that_lost_groups_it_cannot_name_founds_nothing_alone) {
+TEST_F(OneNode, a_node_whose_log_lost_unknown_groups_does_not_bootstrap_a_cluster) {
   ASSERT_TRUE(start().ok());
   ASSERT_TRUE(run_until(Duration::seconds(2), [this] { return leads(kGroup); }));
   ASSERT_TRUE(put("key", "a value to look for").ok());
@@ -206,7 +206,7 @@ TEST_F(OneNode, a_log_that_lost_groups_it_cannot_name_founds_nothing_alone) {
 }
 
 // Corrupts one byte of a value, or whole batches. No other node has a copy.
-TEST_F(OneNode, goes_on_without_what_is_damaged_if_its_owner_accepts_the_loss) {
+TEST_F(OneNode, a_node_starts_without_its_damaged_data_if_the_operator_accepts_the_loss) {
   for (const auto& [before, after] : {std::pair<size_t, size_t>{0, 1}, {300, 600}}) {
     ASSERT_TRUE(start().ok());
     const auto leads_all = [this] { return node_->replicas().led() == 3; };

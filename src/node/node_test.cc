@@ -19,7 +19,7 @@ namespace {
 
 using Suspects = std::vector<GroupId>;
 
-TEST_F(OneNode, a_suspect_that_is_removed_stays_suspect_until_its_removal_is_durable) {
+TEST_F(OneNode, a_removed_replica_stays_suspect_until_its_removal_is_durable) {
   ASSERT_TRUE(start().ok());
   ASSERT_TRUE(run_until(Duration::seconds(2), [this] { return leads(kGroup); }));
   node_->replicas().destroy(kGroup);
@@ -33,7 +33,7 @@ TEST_F(OneNode, a_suspect_that_is_removed_stays_suspect_until_its_removal_is_dur
   EXPECT_EQ(node_->identity().suspects, Suspects{kGroup});
 }
 
-TEST_F(OneNode, the_mark_of_a_removed_replica_goes_with_it_but_not_that_of_its_successor) {
+TEST_F(OneNode, removing_a_replica_clears_its_suspect_flag_but_not_that_of_its_successor) {
   ASSERT_TRUE(start().ok());
   ASSERT_TRUE(run_until(Duration::seconds(2), [this] { return leads(kGroup); }));
   node_->replicas().destroy(kGroup);
@@ -45,7 +45,7 @@ TEST_F(OneNode, the_mark_of_a_removed_replica_goes_with_it_but_not_that_of_its_s
   EXPECT_EQ(node_->identity().suspects, Suspects{});
 }
 
-TEST_F(OneNode, replicas_that_come_and_go_together_are_marked_by_one_write) {
+TEST_F(OneNode, the_suspect_flags_of_several_replicas_are_saved_in_one_write) {
   options_.groups = 40;
   ASSERT_TRUE(start().ok());
   const std::vector<GroupId> all = node_->group_ids();
@@ -70,7 +70,7 @@ TEST_F(OneNode, replicas_that_come_and_go_together_are_marked_by_one_write) {
 
 // The window between syncing the removal and clearing the suspect mark is small. The test simulates
 // a crash in it by writing the mark back into the identity file.
-TEST_F(OneNode, a_mark_that_outlived_its_replica_in_a_crash_goes_with_the_next_start) {
+TEST_F(OneNode, a_stale_suspect_flag_left_by_a_crash_is_cleared_at_the_next_start) {
   ASSERT_TRUE(start().ok());
   ASSERT_TRUE(run_until(Duration::seconds(2), [this] { return leads(kGroup); }));
   node_->replicas().destroy(kGroup);
@@ -86,7 +86,7 @@ TEST_F(OneNode, a_mark_that_outlived_its_replica_in_a_crash_goes_with_the_next_s
   EXPECT_EQ(node_->identity().suspects, Suspects{});
 }
 
-TEST_F(OneNode, a_replica_halts_at_an_entry_of_a_newer_release_and_goes_on_with_that_release) {
+TEST_F(OneNode, a_replica_halts_at_an_entry_of_a_newer_release_and_resumes_after_the_upgrade) {
   constexpr uint8_t kNewer = state::kFormatLevel + 1;
   use_release(kNewer);
   ASSERT_TRUE(start().ok());
@@ -122,7 +122,7 @@ class OtherRecords : public kv::State {
   }
 };
 
-TEST_F(OneNode, a_start_with_the_records_of_another_version_names_it_and_leaves_the_files) {
+TEST_F(OneNode, startup_reports_an_unsupported_record_version_and_keeps_the_files) {
   options_.snapshot_log_bytes = 8 * 1024;
   options_.snapshot_machine_percent = 1;
   options_.program = "0.7.12";
@@ -154,7 +154,7 @@ TEST_F(OneNode, a_start_with_the_records_of_another_version_names_it_and_leaves_
   EXPECT_EQ(get("key"), std::string(1'000, 'v'));
 }
 
-TEST_F(OneNode, a_command_above_the_active_level_is_refused) {
+TEST_F(OneNode, a_command_above_the_active_format_level_is_refused) {
   ASSERT_TRUE(start().ok());
   ASSERT_TRUE(
       run_until(Duration::seconds(2), [this] { return leads(kGroup) && leads(GroupId(2)); }));
@@ -177,7 +177,7 @@ class Alarm : public kv::State {
   static uint8_t level_of(std::string_view) { return state::kFormatLevel + 1; }
 };
 
-TEST_F(OneNode, a_due_command_waits_until_its_level_is_active) {
+TEST_F(OneNode, a_background_command_waits_until_its_format_level_is_active) {
   const auto run_release = [this](uint8_t level) {
     registry_ = state::Registry(level);
     registry_.add(state::ServiceId::kMeta, [] { return state::host<meta::State>(); });
@@ -198,7 +198,7 @@ TEST_F(OneNode, a_due_command_waits_until_its_level_is_active) {
 }
 
 // The log keeps the files of freed segments as spares, but a full disk needs that space.
-TEST_F(OneNode, a_full_disk_takes_a_snapshot_in_the_place_of_spare_log_files) {
+TEST_F(OneNode, spare_log_files_make_room_for_a_snapshot_on_a_full_disk) {
   options_.snapshot_log_bytes = 2 * 1024 * 1024;
   Prng prng(testing::seed(1));
   std::string noise(20'000, ' ');  // incompressible
@@ -233,7 +233,7 @@ TEST_F(OneNode, a_full_disk_takes_a_snapshot_in_the_place_of_spare_log_files) {
   EXPECT_GT(image_.stats().full, 0u);
 }
 
-TEST_F(OneNode, every_item_of_a_frame_is_taken_in_however_many_there_are) {
+TEST_F(OneNode, every_item_of_a_frame_is_processed_however_many_there_are) {
   ASSERT_TRUE(start().ok());
   const raft::Message message{NodeId(), NodeId(), Term(1), raft::HeartbeatAnswer()};
   for (const uint64_t count : {1, 31, 32, 255, 256, 257, 512, 600}) {
@@ -266,7 +266,7 @@ TEST_F(OneNode, entries_that_stay_in_memory_are_bounded_for_all_groups_together)
   EXPECT_LE(cached, limits::kEntryCacheBytesMax / 64 / 16);
 }
 
-TEST_F(OneNode, gives_way_to_nobody_where_it_leads) {
+TEST_F(OneNode, a_node_that_leads_its_groups_does_not_yield_the_cpu) {
   for (const size_t crowd : {1, 128}) {
     options_.crowd = crowd;
     ASSERT_TRUE(start().ok());
@@ -290,7 +290,7 @@ TEST_F(OneNode, leads_at_once_after_a_restart) {
 }
 
 // Power failed after the founding entries reached the log, but before the identity recorded that.
-TEST_F(OneNode, a_founder_that_was_cut_short_takes_no_part_before_it_has_asked) {
+TEST_F(OneNode, a_node_with_an_interrupted_bootstrap_asks_its_peers_before_it_starts_replicas) {
   ASSERT_TRUE(start().ok());
   stop();
   sim::Disk disk(image_, world_.begin_life());
@@ -328,7 +328,7 @@ TEST_F(OneNode, requests_wait_until_the_number_of_groups_is_known_and_are_then_r
 }
 
 // Nodes that joined this node's former cluster still know its address.
-TEST_F(OneNode, a_lone_founder_listens_before_it_founds_a_cluster_anew) {
+TEST_F(OneNode, a_single_initial_member_waits_for_peers_before_it_bootstraps_again) {
   options_.lone_founder_listens = Duration::seconds(2);
   ASSERT_TRUE(start().ok());
   run_for(Duration::millis(1'900));
@@ -339,7 +339,7 @@ TEST_F(OneNode, a_lone_founder_listens_before_it_founds_a_cluster_anew) {
   EXPECT_TRUE(run_until(Duration::seconds(2), [this] { return leads(kGroup); }));
 }
 
-TEST_F(OneNode, a_lone_founder_that_hears_of_its_cluster_founds_nothing) {
+TEST_F(OneNode, a_single_initial_member_does_not_bootstrap_if_its_cluster_contacts_it) {
   options_.lone_founder_listens = Duration::seconds(2);
   ASSERT_TRUE(start().ok());
   hear_of_cluster(true, 2, 2);

@@ -61,7 +61,7 @@ class PlacementTest : public ::testing::Test, protected TestCluster {
   }
 };
 
-TEST_F(PlacementTest, a_new_cluster_founds_its_map_and_spreads_its_leaders) {
+TEST_F(PlacementTest, a_new_cluster_creates_its_map_and_balances_its_leaders) {
   ASSERT_TRUE(settles(Duration::seconds(15))) << unfinished();
   std::map<NodeId, int> leaders;
   for (uint32_t g = 1; g <= kGroups; ++g) {
@@ -99,7 +99,7 @@ class UpgradeTest : public PlacementTest {
   }
 };
 
-TEST_F(UpgradeTest, a_new_cluster_starts_at_the_lowest_level_of_its_founders) {
+TEST_F(UpgradeTest, a_new_cluster_starts_at_the_lowest_format_level_of_its_members) {
   restart(1, kNewer);
   restart(2, kNewer);
   ASSERT_TRUE(settles(Duration::seconds(15))) << unfinished();
@@ -114,7 +114,7 @@ TEST_F(UpgradeTest, a_new_cluster_of_a_newer_release_needs_no_finalization) {
   EXPECT_TRUE(is_active(kNewer));
 }
 
-TEST_F(UpgradeTest, a_node_that_does_not_know_the_level_yet_gives_a_retryable_error) {
+TEST_F(UpgradeTest, a_node_that_does_not_know_the_format_level_yet_gives_a_retryable_error) {
   const auto refusal_at = [this](uint8_t level) {
     state::Command command;
     command.level = level;
@@ -161,7 +161,7 @@ TEST_F(UpgradeTest, only_the_operator_finalizes_and_only_when_all_nodes_are_upgr
 
 // Hundreds of groups get their preferred leaders after one election each, and again soon after a
 // node has been down.
-TEST(placement_of_a_crowd, its_leaders_are_spread_from_the_first_moment_and_soon_again) {
+TEST(many_groups, leaders_are_balanced_at_bootstrap_and_soon_after_a_restart) {
   TestCluster cluster(17, 3, Duration::seconds(5), 600);
   ASSERT_TRUE(cluster.settles(Duration::seconds(4))) << cluster.unfinished();
   const std::vector<meta::Group>& groups = cluster.map(NodeId(1))->groups;
@@ -176,7 +176,7 @@ TEST(placement_of_a_crowd, its_leaders_are_spread_from_the_first_moment_and_soon
 }
 
 // The leaders of these groups wait for a follower to persist entries, but not to apply them.
-TEST_F(PlacementTest, a_node_applies_what_it_follows_a_little_in_each_turn) {
+TEST_F(PlacementTest, a_follower_applies_a_bounded_amount_per_loop_iteration) {
   ASSERT_TRUE(settles(Duration::seconds(15))) << unfinished();
   Followed followed(*machines_.at(NodeId(2))->node);
   const size_t before = answered_.size();
@@ -205,7 +205,7 @@ TEST_F(PlacementTest, a_node_whose_disk_hangs_delays_no_write_and_soon_leads_not
 }
 
 // Each read may block on the disk, and would stall all groups of the node.
-TEST_F(PlacementTest, a_leader_reads_its_log_for_who_lags_a_little_in_each_turn) {
+TEST_F(PlacementTest, log_reads_for_a_lagging_follower_are_bounded_per_loop_iteration) {
   ASSERT_TRUE(settles(Duration::seconds(15))) << unfinished();
   raft_.cached_bytes_max = 0;
   raft_.append_bytes_max = 1;  // one entry per append
@@ -234,7 +234,7 @@ TEST_F(PlacementTest, a_leader_reads_its_log_for_who_lags_a_little_in_each_turn)
 
 // Group 0 has an odd number of voters. The fourth node follows it as a learner, and finds its other
 // groups there.
-TEST(placement_of_four, a_cluster_is_founded_by_an_even_number_of_nodes) {
+TEST(placement_on_four_nodes, a_cluster_bootstraps_with_an_even_number_of_nodes) {
   TestCluster cluster(17, 4);
   ASSERT_TRUE(cluster.settles(Duration::seconds(15))) << cluster.unfinished();
   const meta::Members& members = cluster.map(NodeId(1))->groups[0].reported.members;
@@ -252,7 +252,7 @@ void take_in_a_fourth_and_rest(TestCluster& cluster) {
   cluster.run_until(Duration::seconds(10), [] { return false; });
 }
 
-TEST(placement_of_quiet_groups, a_live_node_that_is_removed_by_force_is_let_go) {
+TEST(placement_of_quiet_groups, a_live_node_that_is_removed_by_force_leaves_its_groups) {
   TestCluster cluster(17, 3, Duration::seconds(1));
   ASSERT_NO_FATAL_FAILURE(take_in_a_fourth_and_rest(cluster));
   cluster.removed_ = {NodeId(4)};
@@ -264,7 +264,7 @@ TEST(placement_of_quiet_groups, a_live_node_that_is_removed_by_force_is_let_go) 
 
 // The followers of a quiet group rely on a notification that the leader's node is down, which never
 // comes once the node has been removed.
-TEST(placement_of_quiet_groups, a_leader_that_died_and_was_removed_at_once_is_missed) {
+TEST(placement_of_quiet_groups, a_leader_that_dies_and_is_removed_at_once_is_replaced) {
   TestCluster cluster(17, 3, Duration::seconds(1));
   ASSERT_NO_FATAL_FAILURE(take_in_a_fourth_and_rest(cluster));
   cluster.stop(NodeId(4));
@@ -273,7 +273,7 @@ TEST(placement_of_quiet_groups, a_leader_that_died_and_was_removed_at_once_is_mi
   EXPECT_TRUE(cluster.settles(Duration::seconds(10))) << cluster.unfinished();
 }
 
-TEST(placement_of_two, a_node_that_joins_leads_nothing_before_it_has_all_of_its_replicas) {
+TEST(placement_on_two_nodes, a_node_that_joins_leads_nothing_before_it_has_all_of_its_replicas) {
   TestCluster cluster(17, 2, Duration(), 60);
   ASSERT_TRUE(cluster.settles(Duration::seconds(15))) << cluster.unfinished();
   cluster.start(NodeId(3));
@@ -347,7 +347,7 @@ TEST_F(PlacementTest, a_node_is_drained_and_leaves_while_the_others_take_over) {
   EXPECT_EQ(lost(NodeId(2)), "");
 }
 
-TEST_F(PlacementTest, a_removed_node_is_told_and_dismissed_even_if_it_was_away) {
+TEST_F(PlacementTest, a_node_learns_of_its_removal_even_if_it_was_offline) {
   ASSERT_TRUE(settles(Duration::seconds(15))) << unfinished();
   for (const uint32_t id : {4u, 5u}) {
     start(NodeId(id));
@@ -389,7 +389,7 @@ TEST_F(PlacementTest, a_node_that_was_removed_by_force_stays_for_as_long_as_it_i
   EXPECT_EQ(lost(NodeId(1)), "");
 }
 
-TEST_F(PlacementTest, a_dead_node_is_shown_leads_nothing_and_is_replaced_on_request) {
+TEST_F(PlacementTest, a_dead_node_is_reported_loses_leadership_and_is_replaced_on_request) {
   ASSERT_TRUE(settles(Duration::seconds(15))) << unfinished();
   stop(NodeId(3));
   ASSERT_TRUE(
@@ -405,7 +405,7 @@ TEST_F(PlacementTest, a_dead_node_is_shown_leads_nothing_and_is_replaced_on_requ
   EXPECT_EQ(lost(NodeId(5)), "");
 }
 
-TEST_F(PlacementTest, a_node_that_was_away_is_dead_and_alive_again_with_its_leaders) {
+TEST_F(PlacementTest, a_node_that_returns_is_marked_alive_and_regains_its_leaderships) {
   ASSERT_TRUE(settles(Duration::seconds(15))) << unfinished();
   stop(NodeId(2));
   ASSERT_TRUE(
@@ -436,7 +436,7 @@ TEST_F(PlacementTest, a_node_whose_directory_was_lost_votes_only_when_it_has_bee
   EXPECT_EQ(lost(NodeId(3)), "");
 }
 
-TEST_F(PlacementTest, a_lost_directory_is_rebuilt_though_all_its_fellow_founders_were_replaced) {
+TEST_F(PlacementTest, a_lost_directory_is_rebuilt_after_all_other_initial_members_left) {
   ASSERT_TRUE(settles(Duration::seconds(15))) << unfinished();
   for (const uint32_t gone : {1u, 2u}) {
     stop(NodeId(gone));
@@ -488,7 +488,7 @@ TEST_F(PlacementTest, a_suspect_replica_stays_suspect_over_a_restart) {
   EXPECT_TRUE(machines_.at(NodeId(3))->node->group(GroupId(0))->raft().suspect());
 }
 
-TEST_F(PlacementTest, at_rest_nothing_is_said) {
+TEST_F(PlacementTest, an_idle_cluster_sends_no_placement_commands) {
   ASSERT_TRUE(settles(Duration::seconds(15))) << unfinished();
   run_until(Duration::seconds(5), [] { return false; });
   const uint64_t generation = map(NodeId(1))->generation;
@@ -538,7 +538,7 @@ void disturb(TestCluster& cluster, std::set<NodeId>& down, uint32_t& next) {
   }
 }
 
-TEST(placement_at_random, one_node_down_at_a_time_loses_nothing_and_all_becomes_as_wanted) {
+TEST(placement_at_random, single_node_failures_lose_nothing_and_placement_converges) {
   for (uint64_t seed = 1; seed <= 12; ++seed) {
     TestCluster cluster(seed);
     std::set<NodeId> down;

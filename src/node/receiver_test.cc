@@ -107,7 +107,7 @@ TEST_F(Receiver, listeners_are_notified_when_a_replica_is_removed_or_replaced_by
   node_->remove_listener(counter);
 }
 
-TEST_F(Receiver, what_was_received_before_a_restart_need_not_be_sent_again) {
+TEST_F(Receiver, a_snapshot_transfer_resumes_after_a_restart) {
   replace(kGroup);
   const std::string bytes = image(machine_, 1'000);
   constexpr size_t kBlock = 64 * 1024;
@@ -154,7 +154,7 @@ TEST_F(Receiver, a_crash_while_a_snapshot_replaces_the_log_leaves_none_of_the_lo
   EXPECT_EQ(node_->group(kGroup)->raft().last_index(), Index(kEntries));
 }
 
-TEST_F(Receiver, of_the_snapshots_that_it_was_sent_the_newest_stays) {
+TEST_F(Receiver, only_the_newest_received_snapshot_is_kept) {
   replace(kGroup);
   const std::string bytes = image(machine_, 1'000);
   for (uint64_t index = kEntries; index < kEntries + 3; ++index) {
@@ -199,7 +199,7 @@ TEST_F(Receiver, a_snapshot_of_a_newer_release_halts_the_replica_until_that_rele
 }
 
 // While only half of the users are loaded, a valid user could be rejected as unknown.
-TEST_F(Receiver, placement_shows_no_half_of_the_cluster_state) {
+TEST_F(Receiver, placement_never_exposes_partly_restored_cluster_metadata) {
   constexpr GroupId kMeta(0);
   options_.snapshot_step_bytes = 100;
   replace(kMeta);

@@ -76,7 +76,7 @@ class PastCacheTest : public ::testing::TestWithParam<EngineKind> {
   std::unique_ptr<env::File> file_;
 };
 
-TEST_P(PastCacheTest, writes_that_end_with_a_block_agree_with_all_others) {
+TEST_P(PastCacheTest, direct_and_buffered_writes_can_be_mixed) {
   constexpr size_t kSize = 64 * kBlock;
   Prng prng(testing::seed(11));
   std::string model(kSize, '.');
@@ -126,7 +126,7 @@ TEST_P(PastCacheTest, a_read_sees_a_write_that_is_under_way) {
   EXPECT_EQ(content(), expected);
 }
 
-TEST_P(PastCacheTest, what_is_under_way_when_the_disk_is_closed_is_written_whole) {
+TEST_P(PastCacheTest, a_write_in_flight_completes_when_the_disk_is_closed) {
   prefill(40 * kBlock);
   for (int round = 0; round < 20; ++round) {
     const std::string bytes(30 * kBlock - 7, static_cast<char>('a' + round));
@@ -142,7 +142,7 @@ TEST_P(PastCacheTest, what_is_under_way_when_the_disk_is_closed_is_written_whole
 }
 
 // A write that syncs only its own data would not cover earlier unsynced writes.
-TEST_P(PastCacheTest, nothing_goes_past_the_cache_while_something_waits_there_for_a_sync) {
+TEST_P(PastCacheTest, direct_io_is_not_used_while_buffered_writes_are_unsynced) {
   prefill(4 * kBlock);
   const std::string block(kBlock, 'b');
   write(0, block, Sync::kNone);
@@ -195,7 +195,7 @@ class LaidTest : public ::testing::Test {
   std::string path_;
 };
 
-TEST_F(LaidTest, what_was_not_written_whole_is_written_through_the_cache) {
+TEST_F(LaidTest, a_short_direct_write_is_repeated_through_the_page_cache) {
   for (const int result : {0, 512, -ENOMEM}) {
     ASSERT_TRUE(lay());
     ASSERT_EQ(::ftruncate(file_->descriptor, 0), 0);
@@ -204,20 +204,20 @@ TEST_F(LaidTest, what_was_not_written_whole_is_written_through_the_cache) {
   }
 }
 
-TEST_F(LaidTest, a_device_that_refuses_is_not_asked_again) {
+TEST_F(LaidTest, direct_io_is_disabled_once_the_device_refuses_it) {
   ASSERT_TRUE(lay());
   EXPECT_TRUE(file_->finish_laid(-EINVAL).ok());
   EXPECT_EQ(content(), block_);
   EXPECT_FALSE(lay());
 }
 
-TEST_F(LaidTest, a_write_that_the_device_failed_is_not_tried_again) {
+TEST_F(LaidTest, a_write_that_the_device_failed_is_not_retried) {
   ASSERT_TRUE(lay());
   EXPECT_FALSE(file_->finish_laid(-EIO).ok());
   EXPECT_EQ(content(), "");
 }
 
-TEST_F(LaidTest, until_it_has_ended_a_read_sees_the_copy) {
+TEST_F(LaidTest, a_read_during_a_direct_write_is_served_from_the_write_buffer) {
   ASSERT_EQ(::pwrite(file_->descriptor, "on the disk", 11, 0), 11);
   File reader(file_, nullptr, {});
   std::string out(2 * kBlock, '\0');
@@ -230,7 +230,7 @@ TEST_F(LaidTest, until_it_has_ended_a_read_sees_the_copy) {
   EXPECT_EQ(reader.read(0, out).value(), 11u);
 }
 
-TEST_F(LaidTest, who_has_no_more_use_for_the_buffer_may_come_back) {
+TEST_F(LaidTest, direct_writes_work_again_after_the_buffer_was_released) {
   ASSERT_TRUE(lay());
   EXPECT_TRUE(file_->finish_laid(static_cast<int>(kBlock)).ok());
   file_->past.release();

@@ -106,7 +106,7 @@ TEST_P(DiskTest, callbacks_of_a_file_come_in_the_order_of_submission) {
   EXPECT_EQ(order, expected);
 }
 
-TEST_P(DiskTest, writes_of_one_turn_share_one_sync) {
+TEST_P(DiskTest, writes_of_one_loop_iteration_share_one_sync) {
   const std::unique_ptr<env::File> file = open_file("log");
   int done = 0;
   for (int i = 0; i < 50; ++i) {
@@ -118,7 +118,7 @@ TEST_P(DiskTest, writes_of_one_turn_share_one_sync) {
   EXPECT_EQ(disk_->counters().syncs, 1u);
 }
 
-TEST_P(DiskTest, many_files_are_written_in_one_turn) {
+TEST_P(DiskTest, many_files_are_written_in_one_loop_iteration) {
   std::vector<std::unique_ptr<env::File>> files;
   size_t done = 0;
   for (int i = 0; i < 100; ++i) {
@@ -229,7 +229,7 @@ int nameless() {
   return count;
 }
 
-TEST_P(DiskTest, a_large_file_is_gone_at_once_and_its_room_soon) {
+TEST_P(DiskTest, a_large_file_is_unlinked_at_once_and_its_space_is_freed_soon) {
   const std::string bytes(3 * 1024 * 1024, 'x');
   std::unique_ptr<env::File> file = open_file("large");
   bool written = false;
@@ -249,7 +249,7 @@ uint64_t size_of(int descriptor) {
   return static_cast<uint64_t>(info.st_size);
 }
 
-TEST_P(DiskTest, a_large_file_gives_its_room_back_in_pieces) {
+TEST_P(DiskTest, the_space_of_a_large_file_is_freed_incrementally) {
   constexpr uint64_t kBytes = 3 * 1024 * 1024;
   ASSERT_TRUE(open_file("large")->write_now(0, std::string(kBytes, 'x')).ok());
   ASSERT_TRUE(disk_->remove("large").ok());
@@ -272,7 +272,7 @@ TEST_P(DiskTest, a_large_file_gives_its_room_back_in_pieces) {
   ::close(held);
 }
 
-TEST_P(DiskTest, what_somebody_still_reads_or_has_under_another_name_is_not_cut) {
+TEST_P(DiskTest, a_removed_file_is_not_truncated_while_it_is_open_or_hard_linked) {
   const std::string bytes(3 * 1024 * 1024, 'x');
   for (const char* name : {"read", "linked"}) {
     ASSERT_TRUE(open_file(name)->write_now(0, bytes).ok());
@@ -287,7 +287,7 @@ TEST_P(DiskTest, what_somebody_still_reads_or_has_under_another_name_is_not_cut)
   EXPECT_TRUE(content(*disk_->open("other", OpenMode::kRead).value()) == bytes);
 }
 
-TEST_P(DiskTest, a_disk_that_ends_gives_back_what_still_had_to_leave) {
+TEST_P(DiskTest, closing_the_disk_frees_the_remaining_space_of_removed_files) {
   for (const char* name : {"a/large", "b/large"}) {
     ASSERT_TRUE(disk_->make_directory(std::string(name, 1)).ok());
     ASSERT_TRUE(open_file(name)->write_now(0, std::string(2'000'000, 'x')).ok());
@@ -298,7 +298,7 @@ TEST_P(DiskTest, a_disk_that_ends_gives_back_what_still_had_to_leave) {
   EXPECT_EQ(nameless(), 0);
 }
 
-TEST_P(DiskTest, a_durable_rename_is_done_beside_the_loop_and_answered_from_it) {
+TEST_P(DiskTest, a_durable_rename_runs_in_the_background_and_completes_on_the_loop) {
   ASSERT_TRUE(disk_->make_directory("in").ok());
   ASSERT_TRUE(open_file("in/old")->write_now(0, "x").ok());
   std::vector<Code> answers;
@@ -312,7 +312,7 @@ TEST_P(DiskTest, a_durable_rename_is_done_beside_the_loop_and_answered_from_it) 
   EXPECT_EQ(disk_->list("in").value(), std::vector<std::string>{"new"});
 }
 
-TEST_P(DiskTest, two_users_of_one_directory_are_refused_until_the_first_is_gone) {
+TEST_P(DiskTest, a_locked_directory_is_refused_until_its_first_user_closes_it) {
   const Result<std::unique_ptr<Disk>> second = Disk::open(loop_, root_);
   ASSERT_FALSE(second.ok());
   EXPECT_EQ(second.status().code(), Code::kUnavailable);
@@ -346,7 +346,7 @@ TEST_P(DiskTest, a_killed_process_leaves_no_lock_behind) {
   ::close(ready[1]);
 }
 
-TEST_P(DiskTest, names_are_made_listed_renamed_and_removed) {
+TEST_P(DiskTest, files_can_be_created_listed_renamed_and_removed) {
   ASSERT_TRUE(disk_->make_directory("wal").ok());
   ASSERT_TRUE(disk_->make_directory("wal").ok());
   for (const char* name : {"wal/b", "wal/a"}) {
@@ -389,7 +389,7 @@ TEST_P(DiskTest, no_path_leaves_the_root) {
   }
 }
 
-TEST_P(DiskTest, zeros_are_written_beside_the_loop_and_answered_from_it) {
+TEST_P(DiskTest, zero_filling_runs_in_the_background_and_completes_on_the_loop) {
   const std::unique_ptr<env::File> file = open_file("ahead");
   ASSERT_TRUE(file->write_now(0, std::string(20'000, 'x')).ok());
   int done = 0;
@@ -407,7 +407,7 @@ TEST_P(DiskTest, zeros_are_written_beside_the_loop_and_answered_from_it) {
   EXPECT_EQ(content(*file), expected);
 }
 
-TEST_P(DiskTest, zeros_of_a_file_that_is_closed_are_answered_to_nobody) {
+TEST_P(DiskTest, zero_filling_does_not_call_back_after_the_file_is_closed) {
   std::unique_ptr<env::File> file = open_file("ahead");
   bool heard = false;
   file->zero(0, env::File::kBlockBytes, Sync::kData, [&heard](Status) { heard = true; });
@@ -417,7 +417,7 @@ TEST_P(DiskTest, zeros_of_a_file_that_is_closed_are_answered_to_nobody) {
   EXPECT_FALSE(heard);
 }
 
-TEST_P(DiskTest, what_is_written_aside_arrives_whole_and_is_answered_from_the_loop) {
+TEST_P(DiskTest, a_background_write_stores_all_bytes_and_completes_on_the_loop) {
   const std::unique_ptr<env::File> file = open_file("aside");
   std::string expected(env::File::kBlockBytes, 'h');
   ASSERT_TRUE(file->write_now(0, expected).ok());
@@ -442,7 +442,7 @@ TEST_P(DiskTest, what_is_written_aside_arrives_whole_and_is_answered_from_the_lo
   EXPECT_TRUE(content(*file) == expected + "the end");
 }
 
-TEST_P(DiskTest, discarded_blocks_give_their_room_back) {
+TEST_P(DiskTest, discarding_blocks_frees_their_space) {
   constexpr size_t kPage = env::File::kBlockBytes;
   const std::unique_ptr<env::File> file = open_file("holes");
   ASSERT_TRUE(file->write_now(0, std::string(64 * kPage, 'x')).ok());
@@ -458,7 +458,7 @@ TEST_P(DiskTest, discarded_blocks_give_their_room_back) {
   EXPECT_EQ(file->size().value(), 64 * kPage);
 }
 
-TEST_P(DiskTest, what_is_written_aside_of_a_file_that_is_closed_is_answered_to_nobody) {
+TEST_P(DiskTest, a_background_write_does_not_call_back_after_the_file_is_closed) {
   std::unique_ptr<env::File> file = open_file("aside");
   bool heard = false;
   file->write_aside(0, std::string(env::File::kBlockBytes, 'x'), Sync::kData,
@@ -469,7 +469,7 @@ TEST_P(DiskTest, what_is_written_aside_of_a_file_that_is_closed_is_answered_to_n
   EXPECT_FALSE(heard);
 }
 
-TEST_P(DiskTest, a_failure_aside_with_a_sync_breaks_the_file) {
+TEST_P(DiskTest, a_failed_synced_background_write_fails_all_later_writes) {
   if (::access("/dev/full", W_OK) != 0) {
     GTEST_SKIP() << "no /dev/full here";
   }
@@ -487,7 +487,7 @@ TEST_P(DiskTest, a_failure_aside_with_a_sync_breaks_the_file) {
   EXPECT_FALSE(answers[2].ok());
 }
 
-TEST_P(DiskTest, a_long_run_of_small_syncs_comes_to_its_end_and_to_the_right_bytes) {
+TEST_P(DiskTest, a_long_series_of_small_syncs_completes_with_the_right_contents) {
   const std::unique_ptr<env::File> file = open_file("log");
   const std::string block(512, 'b');
   uint64_t done = 0;
@@ -508,7 +508,7 @@ TEST_P(DiskTest, a_long_run_of_small_syncs_comes_to_its_end_and_to_the_right_byt
   }
 }
 
-TEST_P(DiskTest, every_sync_and_nothing_else_tells_how_long_it_took) {
+TEST_P(DiskTest, every_sync_and_no_other_operation_reports_its_latency) {
   const std::unique_ptr<env::File> file = open_file("log");
   for (const Sync sync : {Sync::kData, Sync::kNone, Sync::kData}) {
     bool done = false;
@@ -521,7 +521,7 @@ TEST_P(DiskTest, every_sync_and_nothing_else_tells_how_long_it_took) {
 }
 
 // The response may depend on the receivers' work too, so their frames must not wait for the disk.
-TEST_P(DiskTest, the_disk_works_while_a_turn_sends) {
+TEST_P(DiskTest, disk_writes_overlap_with_the_send_phase_of_the_loop) {
   if (GetParam() == EngineKind::kPlain) {
     GTEST_SKIP() << "it has nothing beside the loop";
   }

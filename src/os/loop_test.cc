@@ -34,7 +34,7 @@ void work(const Loop& loop, Duration time) {
   }
 }
 
-TEST(Loop, phases_of_a_turn_run_in_order_whatever_the_order_of_the_requests) {
+TEST(Loop, the_phases_of_an_iteration_run_in_order_however_they_were_requested) {
   Loop loop;
   std::string order;
   loop.defer(Phase::kDisk, [&] { order += "disk "; });
@@ -50,7 +50,7 @@ TEST(Loop, phases_of_a_turn_run_in_order_whatever_the_order_of_the_requests) {
   EXPECT_EQ(order, "timer post step submit send disk late-disk ");
 }
 
-TEST(Loop, much_input_does_not_keep_the_rest_of_the_turn_waiting) {
+TEST(Loop, heavy_input_does_not_starve_the_other_phases_of_an_iteration) {
   Loop loop;
   size_t handled = 0;
   size_t handled_at_step = 0;
@@ -92,13 +92,13 @@ size_t handled_per_turn_max(Loop& loop, const std::function<void()>& handler,
   return max;
 }
 
-TEST(Loop, a_turn_whose_other_parts_take_long_takes_more_in) {
+TEST(Loop, an_iteration_reads_more_input_if_its_other_phases_take_long) {
   Loop loop;
   const auto handler = [&] { work(loop, Duration::millis(1)); };
   EXPECT_GT(handled_per_turn_max(loop, handler, [&] { work(loop, Duration::millis(40)); }), 10u);
 }
 
-TEST(Loop, peers_take_nothing_from_the_time_of_clients_but_have_an_end_too) {
+TEST(Loop, peer_input_has_its_own_time_limit_separate_from_that_of_clients) {
   Loop loop;
   const auto handler = [&] {
     const Instant begin = loop.clock().now();
@@ -110,7 +110,7 @@ TEST(Loop, peers_take_nothing_from_the_time_of_clients_but_have_an_end_too) {
   EXPECT_LT(max, 100u);
 }
 
-TEST(Loop, a_callback_that_defers_again_runs_in_the_next_turn_after_new_input) {
+TEST(Loop, a_callback_that_defers_again_runs_in_the_next_iteration_after_new_input) {
   Loop loop;
   std::string order;
   loop.defer([&] {
@@ -140,7 +140,7 @@ TEST(Loop, deferred_work_keeps_the_loop_from_sleeping) {
   EXPECT_LE(loop.counters().waits, 1u);
 }
 
-TEST(Loop, posts_of_several_threads_all_run_and_each_thread_s_in_its_order) {
+TEST(Loop, callbacks_posted_by_several_threads_all_run_in_per_thread_order) {
   constexpr int kThreads = 4;
   constexpr int kPosts = 2000;
   Loop loop;
@@ -195,7 +195,7 @@ TEST(Loop, a_loop_runs_again_after_a_stop) {
   EXPECT_EQ(runs, 3);
 }
 
-TEST(Loop, timers_fire_in_the_order_of_their_instants_and_not_early) {
+TEST(Loop, timers_fire_in_deadline_order_and_never_early) {
   Loop loop;
   const Instant begin = loop.clock().now();
   std::vector<int> order;
@@ -258,7 +258,7 @@ TEST(Loop, a_spinning_loop_serves_posts_and_timers) {
   EXPECT_GT(loop.counters().spins, 0u);
 }
 
-TEST(Loop, a_loop_gives_way_once_for_each_turn_that_asks_for_it) {
+TEST(Loop, the_loop_yields_the_cpu_once_per_iteration_that_requests_it) {
   Loop loop;
   loop.turn();
   EXPECT_EQ(loop.counters().yields, 0U);

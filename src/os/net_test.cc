@@ -36,7 +36,7 @@ TEST(Net, frames_arrive_whole_and_in_order_in_both_directions) {
   EXPECT_EQ(b.frames(NodeId(1)), sent);
 }
 
-TEST(Net, frames_of_one_turn_leave_in_one_system_call) {
+TEST(Net, frames_of_one_loop_iteration_are_sent_in_one_system_call) {
   Net::Options options = options_of(1);
   options.keepalive = Duration::seconds(60);
   Station a(options);
@@ -53,7 +53,7 @@ TEST(Net, frames_of_one_turn_leave_in_one_system_call) {
   EXPECT_EQ(a.counters().writes - before, 1u);
 }
 
-TEST(Net, frames_that_take_long_let_the_loop_do_other_things_between_them) {
+TEST(Net, the_loop_runs_other_work_between_slow_frames) {
   constexpr size_t kFrames = 60;
   Station a(options_of(1));
   Station b(options_of(2));
@@ -128,7 +128,7 @@ TEST(Net, a_peer_is_found_under_either_of_two_addresses) {
   }
 }
 
-TEST(Net, a_node_that_nobody_knows_may_ask_and_is_answered) {
+TEST(Net, an_unknown_node_can_connect_and_get_a_response) {
   Station member(options_of(1));
   member.echo = true;
   Net::Options options = options_of(9);
@@ -141,7 +141,7 @@ TEST(Net, a_node_that_nobody_knows_may_ask_and_is_answered) {
   EXPECT_EQ(joiner.frames(NodeId(1))[0], "echo may I join?");
 }
 
-TEST(Net, a_removed_peer_gets_nothing_and_its_owner_hears_nothing) {
+TEST(Net, a_removed_peer_gets_no_frames_and_causes_no_callbacks) {
   Station a(options_of(1));
   Station b(options_of(2));
   a.meet(b);
@@ -221,7 +221,7 @@ TEST(Net, a_connection_that_says_nothing_is_closed_and_does_not_block_others) {
   EXPECT_TRUE(wait_until([&] { return mute.front()->closed() && mute.back()->closed(); }));
 }
 
-TEST(Net, a_silent_link_is_closed_and_a_living_one_is_not) {
+TEST(Net, a_silent_link_is_closed_and_an_active_link_stays_open) {
   Net::Options options = options_of(1);
   options.keepalive = Duration::millis(30);
   options.dead_after = Duration::millis(150);
@@ -257,7 +257,7 @@ TEST(Net, the_queue_towards_a_peer_that_does_not_read_is_bounded) {
   });
 }
 
-TEST(Net, what_goes_first_overtakes_the_frames_that_wait_and_no_other) {
+TEST(Net, a_priority_frame_overtakes_only_ordinary_queued_frames) {
   Station a(options_of(1));
   Station b(options_of(2));
   a.meet(b);
@@ -285,7 +285,7 @@ TEST(Net, what_goes_first_overtakes_the_frames_that_wait_and_no_other) {
   EXPECT_TRUE(std::is_sorted(order.begin(), order.end())) << order;
 }
 
-TEST(Net, frames_that_no_link_can_carry_are_refused_and_counted) {
+TEST(Net, empty_oversized_and_unroutable_frames_are_refused_and_counted) {
   Station a(options_of(1));
   Station b(options_of(2));
   EXPECT_FALSE(a.send(NodeId(2), "nobody there"));
@@ -310,7 +310,7 @@ TEST(Net, addresses_that_cannot_be_used_are_refused) {
   EXPECT_EQ(Net::open(loop, nobody).status().code(), Code::kInvalidArgument);
 }
 
-TEST(Net, names_are_resolved) {
+TEST(Net, host_names_are_resolved) {
   Station a(options_of(1));
   Station b(options_of(2));
   a.set_peer(NodeId(2), "localhost:" + std::to_string(b.port()));

@@ -51,7 +51,7 @@ class NetTls : public ::testing::Test {
 
 std::string NetTls::directory_;
 
-TEST_F(NetTls, nodes_with_their_certificates_talk) {
+TEST_F(NetTls, nodes_with_valid_certificates_exchange_frames) {
   Station a(secured(1, "one"));
   Station b(secured(2, "two"));
   b.echo = true;
@@ -68,7 +68,7 @@ TEST_F(NetTls, nodes_with_their_certificates_talk) {
   EXPECT_EQ(a.frames(NodeId(2)), expected);
 }
 
-TEST_F(NetTls, a_second_process_hears_of_the_first_and_gets_in_after_it) {
+TEST_F(NetTls, a_duplicate_process_learns_of_the_first_and_connects_after_it_exits) {
   Station peer(secured(1, "one"));
   Station second(secured(2, "two"));
   expect_that_the_second_waits(peer, std::make_unique<Station>(secured(2, "two")), second);
@@ -95,7 +95,7 @@ TEST_F(NetTls, a_node_without_tls_is_refused) {
 }
 
 // Nodes that start together dial each other, and then hang up the redundant connection.
-TEST_F(NetTls, a_caller_that_hangs_up_is_not_one_without_a_certificate) {
+TEST_F(NetTls, a_peer_that_disconnects_is_not_reported_as_lacking_a_certificate) {
   Station a(secured(1, "one"));
   for (int i = 0; i < 3; ++i) {
     const Stranger hangs_up(a.port());
@@ -106,7 +106,7 @@ TEST_F(NetTls, a_caller_that_hangs_up_is_not_one_without_a_certificate) {
   EXPECT_EQ(a.counters().refused_tls, 0u);
 }
 
-TEST_F(NetTls, files_that_cannot_be_used_are_named) {
+TEST_F(NetTls, an_error_names_the_unusable_tls_file) {
   Loop loop;
   Net::Options options = secured(1, "one");
   options.tls->key = directory_ + "/two.key";

@@ -38,7 +38,7 @@ TEST(Net, another_process_of_a_node_is_refused_until_the_first_is_gone) {
   }
 }
 
-TEST(Net, a_second_process_hears_of_the_first_and_gets_in_after_it) {
+TEST(Net, a_duplicate_process_learns_of_the_first_and_connects_after_it_exits) {
   for (const uint32_t number : {2, 4}) {  // below and above the peer's id
     Station peer(options_of(3));
     Station second(options_of(number));
@@ -46,7 +46,7 @@ TEST(Net, a_second_process_hears_of_the_first_and_gets_in_after_it) {
   }
 }
 
-TEST(Net, a_second_process_is_refused_where_it_is_called_too) {
+TEST(Net, a_duplicate_process_is_also_refused_on_outgoing_connections) {
   Station first(options_of(2));
   Station second(options_of(2));
   Station peer(options_of(1));
@@ -60,7 +60,7 @@ TEST(Net, a_second_process_is_refused_where_it_is_called_too) {
   EXPECT_NE(first.linked(NodeId(1)), second.linked(NodeId(1)));
 }
 
-TEST(Net, a_second_process_uses_no_peer_while_another_one_refuses_it) {
+TEST(Net, a_duplicate_process_uses_no_peer_while_any_peer_refuses_it) {
   Station knows(options_of(1));
   Station has_just_started(options_of(3));
   Station first(options_of(2));

@@ -20,7 +20,7 @@ TEST(SyncPace, the_loop_waits_only_for_small_batches_on_a_disk_that_has_proved_f
   EXPECT_FALSE(pace.may_block(1)) << "there was no more trust than needed";
 }
 
-TEST(SyncPace, a_disk_that_is_shared_stays_trusted_and_one_that_stalls_does_not) {
+TEST(SyncPace, a_shared_disk_still_counts_as_fast_but_a_stalling_disk_does_not) {
   SyncPace pace;
   const Duration fast = SyncPace::kFastMax;
   const Duration slow = fast + Duration::nanos(1);

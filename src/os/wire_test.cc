@@ -39,7 +39,7 @@ size_t feed(FrameBuffer& buffer, std::string_view bytes) {
   return size;
 }
 
-TEST(Wire, the_bytes_stand_as_the_format_page_says) {
+TEST(Wire, the_encoding_matches_the_documented_format) {
   EXPECT_EQ(encode(Hello{1, 0x1122334455667788, 0x99, NodeId(7), NodeId(8)}),
             std::string("QRTE\x01\x00\x00\x00"
                         "\x88\x77\x66\x55\x44\x33\x22\x11"
@@ -52,7 +52,7 @@ TEST(Wire, the_bytes_stand_as_the_format_page_says) {
                                          13));
 }
 
-TEST(Wire, a_hello_is_read_as_it_was_written_and_any_changed_bit_is_seen) {
+TEST(Wire, a_hello_round_trips_and_any_flipped_bit_is_detected) {
   const Hello hello{3, 0x1122334455667788, 0x99aabbccddeeff00, NodeId(7), NodeId(8)};
   const std::string bytes = encode(hello);
   ASSERT_EQ(bytes.size(), kHelloBytes);
@@ -74,7 +74,7 @@ TEST(Wire, a_refusing_hello_names_the_other_process) {
   }
 }
 
-TEST(Wire, what_cannot_become_a_hello_is_known_by_its_first_bytes) {
+TEST(Wire, an_invalid_hello_is_detected_from_its_first_bytes) {
   const std::string bytes = encode(Hello{1, 2, 3, NodeId(7), NodeId(8)});
   for (size_t size = 0; size <= bytes.size(); ++size) {
     EXPECT_TRUE(may_be_hello(bytes.substr(0, size)));
@@ -110,7 +110,7 @@ TEST(Wire, frames_come_out_whole_and_in_order_however_the_stream_is_cut) {
   }
 }
 
-TEST(Wire, any_changed_bit_of_a_frame_is_seen) {
+TEST(Wire, any_flipped_bit_of_a_frame_is_detected) {
   const std::string bytes = framed("some payload");
   for (size_t bit = 0; bit < bytes.size() * 8; ++bit) {
     std::string damaged = bytes;
@@ -122,7 +122,7 @@ TEST(Wire, any_changed_bit_of_a_frame_is_seen) {
   }
 }
 
-TEST(Wire, a_promised_size_takes_no_memory_and_one_above_the_bound_is_refused) {
+TEST(Wire, a_declared_frame_size_allocates_nothing_and_is_refused_above_the_limit) {
   FrameBuffer buffer;
   std::string header = framed(std::string(limits::kFrameBytesMax, 'x')).substr(0, 8);
   feed(buffer, header);
@@ -154,7 +154,7 @@ std::string framed_as(Piece piece, std::string_view bytes) {
   return std::string(header.data(), header.size()) + std::string(bytes);
 }
 
-TEST(Wire, frames_in_parts_come_out_whole_with_others_between_them) {
+TEST(Wire, fragmented_frames_are_reassembled_with_other_frames_between_them) {
   FrameBuffer buffer;
   const std::string stream = framed_as(Piece::kPart, "long") + framed("word") +
                              framed_as(Piece::kPart, " and") + framed({}) +
@@ -173,7 +173,7 @@ TEST(Wire, frames_in_parts_come_out_whole_with_others_between_them) {
   EXPECT_EQ(frames, (std::vector<std::string>{"word", "long and longer", "next", "end"}));
 }
 
-TEST(Wire, parts_that_are_too_long_together_are_refused) {
+TEST(Wire, fragments_whose_total_size_exceeds_the_limit_are_refused) {
   FrameBuffer buffer;
   const std::string part = framed_as(Piece::kPart, std::string(1024 * 1024, 'x'));
   size_t parts = 0;
@@ -192,7 +192,7 @@ TEST(Wire, parts_that_are_too_long_together_are_refused) {
   EXPECT_EQ(other.next(frame), Step::kOversized) << "the last part, and none";
 }
 
-TEST(Wire, any_bytes_are_taken_without_harm) {
+TEST(Wire, arbitrary_bytes_are_handled_safely) {
   Prng prng(testing::seed(4));
   for (int round = 0; round < 2'000; ++round) {
     FrameBuffer buffer;

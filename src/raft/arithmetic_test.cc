@@ -19,7 +19,7 @@ std::vector<NodeId> nodes(const std::vector<uint32_t>& ids) {
 
 // ---- quorum ------------------------------------------------------------------------------------
 
-TEST(quorum, a_majority_has_reached_the_middle_value) {
+TEST(quorum, the_quorum_index_is_the_median_of_the_voters) {
   struct Row {
     std::vector<uint64_t> values;
     uint64_t reached;
@@ -38,7 +38,7 @@ TEST(quorum, a_majority_has_reached_the_middle_value) {
   }
 }
 
-TEST(quorum, a_joint_configuration_has_reached_what_both_halves_have) {
+TEST(quorum, a_joint_configuration_uses_the_lower_quorum_index_of_its_halves) {
   struct Row {
     std::vector<uint32_t> voters;
     std::vector<uint32_t> outgoing;
@@ -84,7 +84,7 @@ TEST(quorum, votes_are_won_by_more_than_half_and_lost_when_that_is_out_of_reach)
   EXPECT_EQ(both(Tally::kPending, Tally::kLost), Tally::kLost);
 }
 
-TEST(quorum, any_two_quorums_of_neighbouring_configurations_meet) {
+TEST(quorum, any_two_quorums_of_consecutive_configurations_intersect) {
   // Every majority of {1..n} intersects every majority of {1..n+1}, which makes single-node
   // membership changes safe. Check all subsets.
   for (uint32_t n = 1; n <= 6; ++n) {
@@ -101,7 +101,7 @@ TEST(quorum, any_two_quorums_of_neighbouring_configurations_meet) {
 
 // ---- progress ----------------------------------------------------------------------------------
 
-TEST(progress, a_refusal_moves_next_to_where_the_logs_may_agree) {
+TEST(progress, a_rejection_moves_the_next_index_back_to_where_the_logs_may_match) {
   struct Row {
     const char* what;
     Flow flow;
@@ -137,7 +137,7 @@ TEST(progress, a_refusal_moves_next_to_where_the_logs_may_agree) {
   }
 }
 
-TEST(progress, an_answer_frees_the_window_up_to_its_index) {
+TEST(progress, an_acknowledgement_frees_the_inflight_window_up_to_its_index) {
   Options options;
   options.inflight_messages_max = 3;
   options.inflight_bytes_max = 100;
@@ -174,7 +174,7 @@ TEST(progress, a_probe_waits_for_its_answer_and_then_replicates) {
   EXPECT_EQ(peer.next, Index(8));
 }
 
-TEST(progress, a_long_pipeline_keeps_its_sums) {
+TEST(progress, the_inflight_byte_count_stays_correct_in_a_long_pipeline) {
   Inflight inflight;
   size_t bytes = 0;
   for (uint64_t i = 1; i <= 1000; ++i) {
@@ -220,7 +220,7 @@ void check_rows(const std::vector<ConfigRow>& rows) {
   }
 }
 
-TEST(config_change, what_a_change_makes_of_a_configuration) {
+TEST(config_change, each_change_produces_the_expected_configuration) {
   check_rows({
       {"one voter more", make({1, 2, 3}), {{change(kVoter, 4)}}, Code::kOk, make({1, 2, 3, 4})},
       {"one less", make({1, 2, 3}), {{change(kGone, 2)}}, Code::kOk, make({1, 3})},
@@ -249,7 +249,7 @@ TEST(config_change, what_a_change_makes_of_a_configuration) {
   });
 }
 
-TEST(config_change, what_makes_no_sense_is_refused) {
+TEST(config_change, an_invalid_change_is_refused) {
   const Config joint = make({1, 2}, {1, 3});
   check_rows({
       {"a voter again", make({1}), {{change(kVoter, 1)}}, Code::kAlreadyExists, {}},
@@ -272,7 +272,7 @@ Entry config_entry(uint64_t index, const ConfigChange& change) {
   return {Index(index), Term(1), EntryKind::kConfig, Stamp(), Buffer::adopt(encode(change))};
 }
 
-TEST(configs, the_newest_is_in_effect_and_goes_with_its_entry) {
+TEST(configs, the_newest_configuration_applies_until_its_entry_is_truncated) {
   Configs configs(Index(0), make({1}));
   configs.add(config_entry(3, {{change(kVoter, 2)}}));
   configs.add(config_entry(5, {{change(kVoter, 3)}}));
@@ -288,7 +288,7 @@ TEST(configs, the_newest_is_in_effect_and_goes_with_its_entry) {
   EXPECT_FALSE(configs.truncate(Index(4)));
 }
 
-TEST(configs, an_entry_found_again_takes_its_place_in_the_middle) {
+TEST(configs, a_configuration_entry_added_out_of_order_is_applied_in_index_order) {
   Configs configs(Index(0), make({1}));
   configs.add(config_entry(5, {{change(kVoter, 3)}}));
   EXPECT_EQ(configs.newest(), make({1, 3}));
@@ -298,7 +298,7 @@ TEST(configs, an_entry_found_again_takes_its_place_in_the_middle) {
   EXPECT_EQ(configs.newest(), make({1, 2, 3}));
 }
 
-TEST(configs, an_entry_that_states_its_result_needs_no_history) {
+TEST(configs, an_entry_with_the_full_configuration_needs_no_earlier_entries) {
   Configs configs(Index(0), Config());
   Entry entry = config_entry(7, {});
   entry.payload = Buffer::adopt(encode({{change(kVoter, 4)}}, make({1, 2, 3, 4})));
@@ -316,7 +316,7 @@ TEST(configs, a_payload_that_does_not_decode_changes_nothing) {
 
 // ---- reads -------------------------------------------------------------------------------------
 
-TEST(rounds, grow_even_within_one_instant_and_never_claim_to_be_later_than_they_were) {
+TEST(heartbeat_rounds, round_numbers_always_increase_and_never_overstate_their_send_time) {
   Rounds rounds;
   const Instant now = Instant::from_nanos(5000);
   const uint64_t first = rounds.begin(now);
@@ -344,7 +344,7 @@ TEST(read_queue, a_read_is_confirmed_by_its_own_round_or_a_later_one) {
   EXPECT_TRUE(queue.empty());
 }
 
-TEST(read_queue, a_read_asked_again_is_no_longer_answered_for_the_first_time) {
+TEST(read_queue, a_retried_read_does_not_get_the_index_of_its_first_attempt) {
   ReadQueue queue;
   EXPECT_TRUE(queue.add(1, NodeId(), Index(5)));
   queue.assign(10);

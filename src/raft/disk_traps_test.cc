@@ -44,7 +44,7 @@ class disk_traps : public traps {
 // Two nodes have an entry. One of them is restored from an older disk copy and the third node
 // elects it, so the entry is lost. The follower that still has the entry finds out either from the
 // first append, or only after it has accepted an earlier one.
-TEST_F(disk_traps, a_follower_notices_that_its_leader_lacks_what_is_committed) {
+TEST_F(disk_traps, a_follower_detects_that_its_leader_lacks_committed_entries) {
   constexpr size_t kOneEntry = 1;
   constexpr size_t kAllEntries = 1 << 20;
   for (const auto& [is_compacted, append_bytes_max] :
@@ -60,7 +60,7 @@ TEST_F(disk_traps, a_follower_notices_that_its_leader_lacks_what_is_committed) {
   }
 }
 
-TEST_F(disk_traps, a_repeated_probe_does_not_end_the_doubt_in_a_leader) {
+TEST_F(disk_traps, repeated_probes_do_not_make_a_follower_accept_a_leader_that_lost_data) {
   lose_history(false);
   cluster_->start(2);
   node(cluster_->leader()).on_link(NodeId(2), true, cluster_->now);
@@ -75,7 +75,7 @@ TEST_F(disk_traps, a_repeated_probe_does_not_end_the_doubt_in_a_leader) {
 }
 
 // The lost entries now have the newer term, so the replica that still has them is elected.
-TEST_F(disk_traps, two_replicas_do_not_give_up_what_they_committed_for_the_log_of_one) {
+TEST_F(disk_traps, two_replicas_do_not_discard_committed_entries_for_the_log_of_a_third) {
   build(3);
   const Disk copy = cluster_->at(1).durable;
   isolate(3);
@@ -116,7 +116,7 @@ TEST_F(disk_traps, two_replicas_do_not_give_up_what_they_committed_for_the_log_o
 // A suspect replica may have lost the term in which it acknowledged entries to another leader. If
 // it counted before that is ruled out, it could form a quorum with the old leader and lose
 // committed entries.
-TEST_F(disk_traps, a_suspect_makes_no_quorum_with_a_leader_that_was_replaced_and_stood_still) {
+TEST_F(disk_traps, a_replica_that_lost_data_forms_no_quorum_with_a_paused_deposed_leader) {
   build(3);
   ASSERT_EQ(cluster_->leader(), 1u);
   const Disk before = cluster_->at(3).durable;
@@ -157,7 +157,7 @@ TEST_F(disk_traps, a_suspect_makes_no_quorum_with_a_leader_that_was_replaced_and
 
 // Otherwise a membership change could make the replica a voter that is suspect again after a power
 // failure. The group might need its vote to elect the leader that would bring it up to date.
-TEST_F(disk_traps, a_replica_that_recovered_is_doubted_until_its_owner_has_written_that_down) {
+TEST_F(disk_traps, a_recovered_replica_is_not_trusted_until_its_recovery_is_persisted) {
   build(3);
   const auto doubted = [&] {
     const std::vector<PeerView> peers = node(1).peers();
@@ -177,7 +177,7 @@ TEST_F(disk_traps, a_replica_that_recovered_is_doubted_until_its_owner_has_writt
 }
 
 // Replica 2 has lost entry 2, and the only live peer has that entry only in its snapshot.
-TEST_F(disk_traps, a_replica_whose_last_entry_is_lost_neither_votes_nor_stands) {
+TEST_F(disk_traps, a_replica_whose_last_entry_is_lost_neither_votes_nor_campaigns) {
   propose(1, "a");
   run(60);
   leave_with_a_hole(2);
@@ -188,8 +188,7 @@ TEST_F(disk_traps, a_replica_whose_last_entry_is_lost_neither_votes_nor_stands) 
   EXPECT_EQ(node(2).role(), Role::kFollower);
 }
 
-TEST_F(disk_traps,
-       a_replica_with_a_hole_before_its_end_votes_for_a_log_as_long_and_does_not_stand) {
+TEST_F(disk_traps, a_replica_with_a_hole_votes_for_an_equally_long_log_but_never_campaigns) {
   propose(1, "a");
   propose(1, "b");
   run(60);
@@ -216,7 +215,7 @@ TEST_F(disk_traps, a_replica_with_a_hole_does_not_vote_for_a_log_that_ends_befor
 
 // The owner limits log reads by bytes, so one read can return very many tiny entries. A receiver
 // silently drops a message with too many entries, and the leader would resend it forever.
-TEST_F(disk_traps, a_read_of_many_tiny_entries_makes_no_message_that_is_refused) {
+TEST_F(disk_traps, reading_many_tiny_entries_does_not_produce_an_oversized_message) {
   const uint64_t kept = limits::kAppendEntriesMax + 1'000;
   build(3, 4 << 20);
   cluster_->crash(3);

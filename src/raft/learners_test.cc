@@ -9,7 +9,7 @@
 namespace quorate::raft {
 namespace {
 
-TEST(learners, as_many_may_learn_as_a_cluster_has_nodes_and_no_more) {
+TEST(learners, the_number_of_learners_is_limited_to_the_maximum_cluster_size) {
   Config config;
   config.voters = {NodeId(1)};
   for (uint32_t node = 2; node <= limits::kNodesMax + 1; ++node) {

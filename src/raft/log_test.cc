@@ -37,7 +37,7 @@ void persist(Log& log, uint64_t number) {
   log.on_persisted(number);
 }
 
-TEST(log, knows_the_term_of_each_entry_without_the_entries) {
+TEST(log, terms_are_known_even_for_entries_that_are_not_in_memory) {
   Log log = with_terms({1, 1, 2, 2, 5});
   persist(log, 1);
   log.evict(Index(5), 0);
@@ -49,7 +49,7 @@ TEST(log, knows_the_term_of_each_entry_without_the_entries) {
   log.check_invariants();
 }
 
-TEST(log, finds_the_last_entry_of_at_most_a_term) {
+TEST(log, finds_the_last_entry_whose_term_is_at_most_the_given_term) {
   Log log = with_terms({1, 1, 3, 3, 4});
   struct Row {
     uint64_t upto;
@@ -92,7 +92,7 @@ TEST(log, copies_at_least_one_entry_and_as_many_as_fit) {
   EXPECT_EQ(log.copy(Index(3), 100 * each).size(), 2u);
 }
 
-TEST(log, hands_over_each_entry_once_and_is_durable_when_told) {
+TEST(log, each_entry_is_handed_to_storage_once_and_is_durable_when_acknowledged) {
   Log log = with_terms({1, 1});
   EXPECT_EQ(hand_over(log, 1).size(), 2u);
   EXPECT_FALSE(log.untaken());
@@ -118,7 +118,7 @@ TEST(log, a_late_completion_does_not_acknowledge_an_entry_that_was_replaced) {
   EXPECT_EQ(log.durable(), Index(3));
 }
 
-TEST(log, truncation_takes_back_what_was_durable) {
+TEST(log, truncation_lowers_the_durable_index) {
   Log log = with_terms({1, 1, 2});
   persist(log, 1);
   log.truncate(Index(1));
@@ -128,7 +128,7 @@ TEST(log, truncation_takes_back_what_was_durable) {
   log.check_invariants();
 }
 
-TEST(log, eviction_keeps_what_is_not_durable_or_not_applied) {
+TEST(log, eviction_keeps_entries_that_are_not_durable_or_not_applied) {
   Log log = with_terms({1, 1, 1, 1});
   (void)hand_over(log, 1);
   log.evict(Index(4), 0);
@@ -141,7 +141,7 @@ TEST(log, eviction_keeps_what_is_not_durable_or_not_applied) {
   EXPECT_EQ(log.cached_bytes(), 0u);
 }
 
-TEST(log, holes_bound_what_is_durable_until_they_are_filled_and_synced) {
+TEST(log, holes_limit_the_durable_index_until_they_are_filled_and_synced) {
   Log log = with_terms({1, 1, 2, 2, 2});
   persist(log, 1);
   log.lose({Index(2), Index(3)});
@@ -163,7 +163,7 @@ TEST(log, holes_bound_what_is_durable_until_they_are_filled_and_synced) {
   EXPECT_EQ(log.durable(), Index(5));
 }
 
-TEST(log, fills_of_one_hole_go_alone_and_new_entries_after_them) {
+TEST(log, each_repaired_hole_is_persisted_separately_before_new_entries) {
   Log log = with_terms({1, 1, 1, 1});
   persist(log, 1);
   log.lose({Index(1), Index(1)});
@@ -178,7 +178,7 @@ TEST(log, fills_of_one_hole_go_alone_and_new_entries_after_them) {
   EXPECT_EQ(log.durable(), Index(5));
 }
 
-TEST(log, holes_that_touch_are_one) {
+TEST(log, adjacent_holes_are_merged) {
   Log log = with_terms({1, 1, 1, 1, 1, 1, 1, 1});
   persist(log, 1);
   log.lose({Index(6), Index(6)});
@@ -210,7 +210,7 @@ struct MendedRow {
   bool suspect;
 };
 
-TEST(recovery, what_was_found_is_made_consistent) {
+TEST(recovery, the_recovered_state_is_made_consistent) {
   const auto run = [](uint64_t first, uint64_t term) { return TermRun{Index(first), Term(term)}; };
   const MendedRow rows[] = {
       {"nothing", 0, 0, 0, 0, {}, 0, 0, false},
@@ -260,7 +260,7 @@ TEST(recovery, what_was_found_is_made_consistent) {
 
 // ---- against a model ---------------------------------------------------------------------------
 
-TEST(log, agrees_with_a_plain_vector_whatever_happens) {
+TEST(log, agrees_with_a_plain_vector_under_random_operations) {
   for (uint64_t seed = 1; seed <= 200; ++seed) {
     Prng random(quorate::testing::seed(seed));
     Log log = empty();

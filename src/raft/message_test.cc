@@ -97,7 +97,7 @@ std::string hex_of(std::string_view bytes) {
   return hex;
 }
 
-TEST(message_codec, what_is_encoded_is_decoded) {
+TEST(message_codec, every_message_round_trips) {
   Prng random(quorate::testing::seed(1));
   for (int i = 0; i < 20'000; ++i) {
     const Message message = any_message(random);
@@ -110,7 +110,7 @@ TEST(message_codec, what_is_encoded_is_decoded) {
 }
 
 // Nodes of different releases talk to each other, so these bytes must not change.
-TEST(message_codec, every_kind_has_the_bytes_that_other_releases_know) {
+TEST(message_codec, the_encoding_of_every_message_type_is_stable_across_releases) {
   const Entry entry{Index(8), Term(3), EntryKind::kCommand, Stamp::from_micros(5),
                     Buffer::copy("set")};
   SnapshotPiece piece{{Index(7), Term(3), Config()}, 300, Buffer::copy("image"), true, 77};
@@ -146,7 +146,7 @@ TEST(message_codec, every_kind_has_the_bytes_that_other_releases_know) {
 }
 
 // Earlier builds sent some fields that the message's kind does not use.
-TEST(message_codec, a_number_that_its_kind_does_not_use_is_skipped) {
+TEST(message_codec, a_field_that_the_message_type_does_not_use_is_skipped) {
   const std::string_view refusal("\x02\x83\x02\x04\x07", 5);  // a pre-vote-answer with an index
   const Result<Message> decoded = decode_message(Buffer::copy(refusal));
   ASSERT_TRUE(decoded.ok());
@@ -155,7 +155,7 @@ TEST(message_codec, a_number_that_its_kind_does_not_use_is_skipped) {
 
 // The two most common messages have a faster codec. It must produce the same bytes as the general
 // codec and accept no others.
-TEST(message_codec, the_usual_messages_have_the_bytes_of_any_other) {
+TEST(message_codec, the_fast_path_encodes_the_same_bytes_as_the_general_path) {
   Prng random(quorate::testing::seed(4));
   for (int i = 0; i < 5'000; ++i) {
     const auto maybe = [&]() { return random.bernoulli(1, 2) ? any_number(random) : 0; };
@@ -229,7 +229,7 @@ TEST(message_codec, a_frame_cut_anywhere_is_refused) {
   }
 }
 
-TEST(message_codec, any_bytes_neither_crash_nor_allocate_more_than_they_are_worth) {
+TEST(message_codec, arbitrary_bytes_cause_no_crash_and_no_excessive_allocation) {
   Prng random(quorate::testing::seed(3));
   for (int i = 0; i < 200'000; ++i) {
     std::string bytes;
@@ -281,7 +281,7 @@ TEST(message_codec, too_many_entries_are_refused) {
   EXPECT_FALSE(decode_message(Buffer::adopt(bytes)).ok());
 }
 
-TEST(config_codec, changes_and_results_survive_and_garbage_does_not) {
+TEST(config_codec, changes_and_configurations_round_trip_and_garbage_is_refused) {
   ConfigChange change;
   change.joint = true;
   change.changes = {{ChangeKind::kAddVoter, NodeId(4)}, {ChangeKind::kRemove, NodeId(1)}};
@@ -332,7 +332,7 @@ std::vector<int> values_of(const Few<Counted, 2>& few) {
   return values;
 }
 
-TEST(few, holds_what_it_was_given_inside_and_outside) {
+TEST(small_vector, stores_elements_inline_and_on_the_heap) {
   {
     Few<Counted, 2> few;
     EXPECT_TRUE(few.empty());
@@ -354,7 +354,7 @@ TEST(few, holds_what_it_was_given_inside_and_outside) {
   EXPECT_EQ(Counted::living, 0);
 }
 
-TEST(few, gives_up_elements_at_both_ends_and_the_room_outside) {
+TEST(small_vector, removes_elements_at_both_ends_and_shrinks_back_to_inline_storage) {
   {
     Few<Counted, 2> few;
     for (int i = 0; i < 7; ++i) {
@@ -377,7 +377,7 @@ TEST(few, gives_up_elements_at_both_ends_and_the_room_outside) {
   EXPECT_EQ(Counted::living, 0);
 }
 
-TEST(few, is_copied_and_moved_whole_whatever_its_size) {
+TEST(small_vector, is_copied_and_moved_whole_whatever_its_size) {
   for (int count = 0; count < 6; ++count) {
     for (int before = 0; before < 6; ++before) {
       Few<Counted, 2> source;

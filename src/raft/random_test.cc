@@ -443,7 +443,7 @@ uint64_t number_from_environment(const char* name, uint64_t fallback) {
   return text == nullptr ? fallback : std::strtoull(text, nullptr, 10);
 }
 
-TEST(random_histories, keep_every_promise) {
+TEST(random_histories, preserve_all_raft_invariants) {
   choose_mutant();
   const uint64_t first = number_from_environment("RAFT_SEED", 1);
   const uint64_t seeds = number_from_environment("RAFT_SEEDS", 300);
@@ -469,7 +469,7 @@ TEST(random_histories, keep_every_promise) {
 
 // The single-append fast path bypasses Ready. The replicas must reach the same states and send the
 // same messages with and without it.
-TEST(random_histories, are_the_same_with_single_appends) {
+TEST(random_histories, are_identical_with_the_fast_path_for_single_appends) {
   const uint64_t first = number_from_environment("RAFT_SEED", 1);
   const uint64_t seeds = number_from_environment("RAFT_SEEDS", 100);
   uint64_t singles = 0;

@@ -439,7 +439,7 @@ class RaftScript : public quorate::testing::Script {
   Cluster cluster_;
 };
 
-TEST(raft, transcripts) {
+TEST(raft, behaviour_matches_the_transcripts) {
   choose_mutant();
   quorate::testing::check_transcripts(QUORATE_TESTDATA,
                                       [] { return std::make_unique<RaftScript>(); });

@@ -7,7 +7,7 @@
 namespace quorate::raft::testing {
 namespace {
 
-TEST_F(traps, a_leader_keeps_in_memory_what_a_follower_lacks_and_little_else) {
+TEST_F(traps, a_leader_keeps_little_more_in_memory_than_the_entries_a_follower_lacks) {
   const std::string word(1'000, 'w');
   const size_t max = Options().cached_bytes_max;
   for (size_t bytes = 0; bytes < max; bytes += word.size()) {
@@ -106,7 +106,7 @@ TEST_F(withholding, a_follower_that_has_the_entry_needs_no_snapshot_after_a_reco
   EXPECT_GT(node(1).commit(), withheld);
 }
 
-TEST_F(traps, a_retried_read_index_never_answers_with_a_stale_one) {
+TEST_F(traps, a_retried_read_index_request_never_returns_a_stale_index) {
   std::vector<ReadReady> answers;
   cluster_->on_read = [&](uint32_t, const ReadReady& read) { answers.push_back(read); };
   propose(1, "newer");
@@ -142,7 +142,7 @@ TEST_F(traps, a_vote_is_not_given_before_it_is_durable) {
   EXPECT_TRUE(on_the_way<VoteAnswer>());
 }
 
-TEST_F(traps, a_partially_sent_batch_counts_only_as_far_as_it_came) {
+TEST_F(traps, a_partially_sent_batch_counts_only_up_to_its_last_delivered_entry) {
   build(3, 100);
   isolate(3);
   for (const char* word : {"a", "b", "c"}) {
@@ -156,7 +156,7 @@ TEST_F(traps, a_partially_sent_batch_counts_only_as_far_as_it_came) {
   EXPECT_EQ(node(1).last_index(), Index(4));
 }
 
-TEST_F(traps, a_change_by_a_deposed_leader_and_one_by_its_successor_make_no_two_majorities) {
+TEST_F(traps, config_changes_by_an_old_and_a_new_leader_create_no_disjoint_majorities) {
   build(4);
   isolate(1);
   ConfigChange change;
@@ -177,7 +177,7 @@ TEST_F(traps, a_change_by_a_deposed_leader_and_one_by_its_successor_make_no_two_
   EXPECT_EQ(node(1).commit(), Index(1)) << "its change went nowhere";
 }
 
-TEST_F(traps, a_new_leader_changes_nothing_before_it_committed_something_of_its_own) {
+TEST_F(traps, a_new_leader_changes_no_configuration_before_it_commits_in_its_own_term) {
   cluster_->crash(1);
   pause(310);
   campaign(2);
@@ -204,7 +204,7 @@ TEST_F(traps, a_lease_does_not_outlive_the_pause_of_its_leader) {
 }
 
 // Timeouts differ like this during a rolling change from one timing preset to another.
-TEST_F(traps, a_lease_does_not_outlive_the_loyalty_of_those_with_shorter_timeouts) {
+TEST_F(traps, a_lease_does_not_outlast_the_shorter_election_timeouts_of_followers) {
   Options& options = cluster_->at(1).options;
   options.election_timeout_min = Duration::millis(300);
   options.election_timeout_max = Duration::millis(600);
@@ -229,7 +229,7 @@ TEST_F(traps, a_lease_ends_when_leadership_is_handed_over) {
   EXPECT_FALSE(node(1).lease_read(cluster_->now).has_value());
 }
 
-TEST_F(traps, a_replica_that_extended_a_lease_stays_loyal_through_a_restart) {
+TEST_F(traps, a_replica_that_extended_a_lease_still_withholds_its_vote_after_a_restart) {
   cluster_->cuts = {{1, 3}, {3, 1}};
   run(160);
   cluster_->crash(2);
@@ -304,7 +304,7 @@ TEST_F(traps, an_entry_of_an_older_term_is_not_committed_by_counting) {
   EXPECT_EQ(node(2).commit(), Index(3));
 }
 
-TEST_F(traps, an_acknowledgement_of_a_replaced_entry_is_not_one_of_its_successor) {
+TEST_F(traps, an_acknowledgement_of_a_replaced_entry_does_not_count_for_the_new_entry) {
   isolate(1);
   cluster_->slow.insert(1);
   propose(1, "old");
@@ -325,7 +325,7 @@ TEST_F(traps, an_acknowledgement_of_a_replaced_entry_is_not_one_of_its_successor
 }
 
 // No leader sends such a message, but it must not crash the process.
-TEST_F(traps, a_snapshot_of_an_entry_of_no_term_is_ignored) {
+TEST_F(traps, a_snapshot_with_term_zero_is_ignored) {
   isolate(3);
   SnapshotPiece piece;
   piece.snapshot = {Index(100), Term(), node(3).config()};
@@ -339,7 +339,7 @@ TEST_F(traps, a_snapshot_of_an_entry_of_no_term_is_ignored) {
 
 // Each message takes longer than the election timeout, so each election aborts the previous one
 // unless the replicas back off.
-TEST_F(traps, elections_that_take_longer_than_their_time_out_come_to_an_end) {
+TEST_F(traps, a_leader_is_elected_even_if_voting_takes_longer_than_the_election_timeout) {
   constexpr Duration kStep = Duration::millis(10);
   constexpr size_t kStepsOnTheWay = 35;
   cluster_->crash(1);
@@ -421,7 +421,7 @@ TEST_F(traps, a_slow_link_carries_the_chunks_of_a_snapshot_about_once) {
 }
 
 // This happens during a rolling change to a longer lease.
-TEST_F(traps, a_lease_is_no_longer_than_the_loyalty_of_the_other_voters) {
+TEST_F(traps, a_lease_lasts_no_longer_than_the_other_voters_withhold_their_votes) {
   build(3);
   run(200);
   const auto has_lease = [this] {

@@ -257,7 +257,7 @@ void expect_coverage(const std::vector<Entry>& log, int level) {
   }
 }
 
-TEST(replay, the_log_of_each_level_covers_its_writes_and_gives_the_committed_digests) {
+TEST(replay, the_recorded_log_of_each_format_level_covers_its_writes_and_replays_identically) {
   for (int level = 0; level <= state::kFormatLevel; ++level) {
     const std::vector<Entry> log = log_of(level);
     expect_coverage(log, level);
@@ -277,7 +277,7 @@ TEST(replay, the_log_of_each_level_covers_its_writes_and_gives_the_committed_dig
   }
 }
 
-TEST(levels, no_command_has_a_level_above_that_of_the_release) {
+TEST(levels, no_command_has_a_format_level_above_that_of_the_release) {
   for (const Command* const command : commands()) {
     EXPECT_LE(command->level.number(), state::kFormatLevel) << command->name;
     for (const Command& subcommand : command->subcommands) {

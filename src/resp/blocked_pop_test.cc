@@ -43,7 +43,7 @@ class BlockedPopTest : public ::testing::Test {
   int times_blocked_ = 0;
 };
 
-TEST_F(BlockedPopTest, it_waits_without_writing_to_the_log_and_retries_after_a_push) {
+TEST_F(BlockedPopTest, a_pop_waits_without_writing_to_the_log_and_retries_after_a_push) {
   groups_.holds = true;
   const auto pop = blpop();
   EXPECT_EQ(pop->state(), PopState::kFirstAttempt);
@@ -61,7 +61,7 @@ TEST_F(BlockedPopTest, it_waits_without_writing_to_the_log_and_retries_after_a_p
   EXPECT_EQ(times_blocked_, 1);
 }
 
-TEST_F(BlockedPopTest, it_times_out) {
+TEST_F(BlockedPopTest, a_blocked_pop_times_out) {
   const auto pop = blpop("2");
   rig_.run(Duration::millis(1'999));
   EXPECT_TRUE(pop->is_blocked());
@@ -69,7 +69,7 @@ TEST_F(BlockedPopTest, it_times_out) {
   EXPECT_EQ(reply_, "*-1\r\n");
 }
 
-TEST_F(BlockedPopTest, an_attempt_in_flight_wins_over_the_end_of_the_wait) {
+TEST_F(BlockedPopTest, a_pop_in_flight_takes_precedence_over_the_timeout) {
   const auto pop = blpop();
   push();
   groups_.holds = true;
@@ -80,7 +80,7 @@ TEST_F(BlockedPopTest, an_attempt_in_flight_wins_over_the_end_of_the_wait) {
   EXPECT_EQ(reply_, kJob);
 }
 
-TEST_F(BlockedPopTest, the_wait_ends_after_an_attempt_that_finds_nothing) {
+TEST_F(BlockedPopTest, an_unblocked_wait_ends_once_the_pop_in_flight_finds_nothing) {
   groups_.holds = true;
   const auto pop = blpop();
   pop->unblock("UNBLOCKED");
@@ -113,7 +113,7 @@ TEST_F(BlockedPopTest, a_pop_is_acknowledged_a_second_after_its_reply_has_arrive
   EXPECT_EQ(length(), ":0\r\n");
 }
 
-TEST_F(BlockedPopTest, an_acknowledgement_that_finds_its_entry_full_is_sent_again) {
+TEST_F(BlockedPopTest, an_acknowledgement_refused_by_a_full_log_entry_is_sent_again) {
   push();
   blpop();
   const size_t proposals = groups_.proposals;

@@ -23,12 +23,12 @@ void put_keys(Rig& rig, size_t count, size_t bytes) {
   }
 }
 
-TEST(resp, transcripts) {
+TEST(resp, behaviour_matches_the_transcripts) {
   testing::check_transcripts(QUORATE_TESTDATA,
                              [] { return std::make_unique<ScriptOf<OnlyKeys>>(); });
 }
 
-TEST(resp, a_flush_repeats_a_step_that_finds_its_entry_full) {
+TEST(resp, a_flush_retries_a_step_that_a_full_log_entry_refused) {
   Rig rig;
   for (const char* const key : {"a", "b", "c", "d"}) {
     rig.ask(std::string("SET ") + key + " 1");
@@ -39,7 +39,7 @@ TEST(resp, a_flush_repeats_a_step_that_finds_its_entry_full) {
   EXPECT_EQ(rig.ask("DBSIZE", "b"), ":0\r\n");
 }
 
-TEST(resp, the_row_of_a_command_says_how_it_is_routed) {
+TEST(resp, the_command_table_determines_how_a_command_is_routed) {
   Rig rig;
   const auto routing = [&](std::vector<std::string_view> words) {
     return rig.context().table.named_by(words)->row->action.routing;
@@ -81,7 +81,7 @@ TEST(resp, a_read_that_is_answered_at_once_counts_in_the_latencies) {
   EXPECT_EQ(seconds.count(), 1u);
 }
 
-TEST(resp, names_that_clients_give_themselves_are_short) {
+TEST(resp, client_names_have_a_length_limit) {
   Rig rig;
   const std::string longest(limits::kRespNameBytesMax, 'n');
   EXPECT_EQ(rig.ask("CLIENT SETNAME " + longest), "+OK\r\n");

@@ -26,7 +26,7 @@ class PipelineTest : public ::testing::Test {
                      groups_.group_of_slot(slot_of("t"))};
 };
 
-TEST_F(PipelineTest, the_commands_that_arrive_during_a_run_form_the_next_one) {
+TEST_F(PipelineTest, commands_that_arrive_while_a_batch_is_in_flight_form_the_next_batch) {
   groups_.holds = true;
   add({"incr", "{t}n"});
   EXPECT_TRUE(pipeline_.flush());
@@ -83,7 +83,7 @@ TEST_F(PipelineTest, reads_need_no_entry_in_the_log) {
   EXPECT_EQ(groups_.proposals, 0u);
 }
 
-TEST_F(PipelineTest, a_run_has_limits_unless_it_is_empty) {
+TEST_F(PipelineTest, the_size_limits_of_a_batch_do_not_apply_to_its_first_command) {
   const std::string large(2'000'000, 'v');
   EXPECT_TRUE(has_room({"set", "{t}k", large}));
   add({"incr", "{t}n"});
@@ -99,7 +99,7 @@ TEST_F(PipelineTest, a_run_has_limits_unless_it_is_empty) {
   EXPECT_FALSE(has_room({"incr", "{t}n"}));
 }
 
-TEST_F(PipelineTest, the_rest_of_a_run_that_ended_early_is_sent_in_a_later_turn) {
+TEST_F(PipelineTest, the_rest_of_a_partly_executed_batch_is_sent_in_a_later_loop_iteration) {
   rig_.peer("a").ask(command_of({"SET", "{t}k", std::string(1'100'000, 'v')}));
   add({"get", "{t}k"});
   add({"set", "{t}k", "small"});
@@ -110,7 +110,7 @@ TEST_F(PipelineTest, the_rest_of_a_run_that_ended_early_is_sent_in_a_later_turn)
   EXPECT_EQ(rig_.ask("GET {t}k"), "$5\r\nsmall\r\n");
 }
 
-TEST_F(PipelineTest, a_run_that_was_not_executed_is_retried) {
+TEST_F(PipelineTest, a_batch_that_was_not_executed_is_retried) {
   groups_.failure = Status(Code::kUnavailable, "no leader");
   add({"incr", "{t}n"});
   pipeline_.flush();

@@ -32,7 +32,7 @@ TEST_F(TransactionTest, only_an_open_transaction_can_be_aborted) {
   EXPECT_EQ(transaction_.state(), Transaction::State::kNone);
 }
 
-TEST_F(TransactionTest, it_copies_the_arguments_and_hands_them_over_with_the_watched_keys) {
+TEST_F(TransactionTest, arguments_are_copied_and_passed_to_exec_with_the_watched_keys) {
   const Transaction::Watched watched{0, "w", Revision(3), 0, {}};
   EXPECT_EQ(transaction_.watch({&watched, 1}), "");
   transaction_.begin();
@@ -54,7 +54,7 @@ TEST_F(TransactionTest, a_read_after_the_commit_must_not_be_followed_by_a_write)
   EXPECT_EQ(transaction_.queued(), 2u);
 }
 
-TEST_F(TransactionTest, it_has_few_slow_commands_because_exec_does_not_yield) {
+TEST_F(TransactionTest, the_number_of_slow_commands_is_limited_because_exec_does_not_yield) {
   transaction_.begin();
   for (int count = 0; count < 128; ++count) {
     ASSERT_EQ(queue({"cluster", "slots"}), "");

@@ -131,7 +131,7 @@ class CallsTest : public ::testing::Test {
 
 using Strings = std::vector<std::string>;
 
-TEST_F(CallsTest, answers_find_their_calls_in_any_order) {
+TEST_F(CallsTest, responses_are_matched_to_their_calls_in_any_order) {
   call("a");
   call("b");
   call("c");
@@ -188,7 +188,7 @@ TEST_F(CallsTest, a_call_whose_link_breaks_after_it_was_sent_may_have_been_serve
   EXPECT_EQ(results_, (Strings{"unknown_outcome", "unavailable"}));
 }
 
-TEST_F(CallsTest, the_link_of_another_node_breaks_no_call) {
+TEST_F(CallsTest, a_broken_link_to_another_node_does_not_fail_a_call) {
   call("a");
   caller_.outbox.flush();
   caller_.calls.on_link_down(NodeId(1));
@@ -217,7 +217,7 @@ TEST_F(CallsTest, a_request_that_its_server_drops_ends_as_unknown) {
   EXPECT_EQ(results_, (Strings{"unknown_outcome"}));
 }
 
-TEST_F(CallsTest, an_answer_from_a_node_that_was_not_asked_is_an_orphan) {
+TEST_F(CallsTest, a_response_from_the_wrong_node_is_ignored) {
   call("a");
   deliver_requests();
   answers_[0]("A");
@@ -226,7 +226,7 @@ TEST_F(CallsTest, an_answer_from_a_node_that_was_not_asked_is_an_orphan) {
   EXPECT_EQ(caller_.calls.counters().orphans, 1u);
 }
 
-TEST_F(CallsTest, a_later_process_does_not_take_answers_to_an_earlier_one) {
+TEST_F(CallsTest, a_restarted_process_ignores_responses_to_its_predecessor) {
   call("a");
   deliver_requests();
   clock_.now_ = clock_.now_ + Duration::micros(1);
@@ -253,7 +253,7 @@ TEST_F(CallsTest, too_many_open_calls_are_refused) {
   EXPECT_EQ(results_.back(), "resource_exhausted");
 }
 
-TEST_F(CallsTest, what_does_not_fit_into_a_frame_is_refused_at_once) {
+TEST_F(CallsTest, a_request_larger_than_a_frame_is_refused_at_once) {
   call(std::string(limits::kFrameBytesMax, 'x'));
   EXPECT_EQ(caller_.calls.pending(), 0u);
   timer_.run_deferred();
@@ -265,7 +265,7 @@ TEST_F(CallsTest, what_does_not_fit_into_a_frame_is_refused_at_once) {
   EXPECT_EQ(results_, (Strings{"too_large", "too_large"}));
 }
 
-TEST_F(CallsTest, an_answer_may_outlive_its_calls) {
+TEST_F(CallsTest, a_response_handle_may_outlive_the_rpc_layer) {
   Calls::Answer kept;
   {
     Side side(clock_, timer_);
@@ -309,7 +309,7 @@ TEST_F(CallsTest, a_request_that_the_network_doubles_is_served_once) {
   EXPECT_EQ(server_.calls.counters().doubled, 1u);
 }
 
-TEST(Served, numbers_are_taken_once_in_any_order_and_a_new_process_starts_anew) {
+TEST(request_deduplication, call_ids_are_accepted_once_in_any_order_and_reset_for_a_new_process) {
   const auto served = std::make_unique<Served>();
   const uint64_t base = UINT64_MAX - 10;  // the ids wrap around
   for (const uint64_t id : {base, base + 2, base + 1, base + 20}) {
@@ -337,7 +337,7 @@ std::string request_of(uint64_t id) {
 }
 
 // A process may start its call ids anywhere, even slightly below those of its predecessor.
-TEST_F(CallsTest, a_peer_that_begins_anew_is_served_wherever_its_numbers_begin) {
+TEST_F(CallsTest, a_restarted_peer_is_served_whatever_its_first_call_id_is) {
   const uint64_t before = uint64_t{1} << 60;
   uint64_t served = 0;
   for (const uint64_t behind : {uint64_t{1} << 17, uint64_t{1} << 40, uint64_t{1} << 59}) {
@@ -353,7 +353,7 @@ TEST_F(CallsTest, a_peer_that_begins_anew_is_served_wherever_its_numbers_begin) 
   }
 }
 
-TEST_F(CallsTest, what_came_before_a_link_was_made_anew_is_not_served_twice) {
+TEST_F(CallsTest, a_request_from_before_a_reconnect_is_not_served_twice) {
   server_.calls.on_request(NodeId(1), request_of(77));
   server_.calls.on_link_down(NodeId(1));
   server_.calls.on_link_up(NodeId(1));
@@ -361,7 +361,7 @@ TEST_F(CallsTest, what_came_before_a_link_was_made_anew_is_not_served_twice) {
   EXPECT_EQ(requests_.size(), 1u);
 }
 
-TEST_F(CallsTest, of_numbers_that_anybody_may_make_up_few_are_remembered) {
+TEST_F(CallsTest, the_number_of_remembered_callers_is_bounded) {
   server_.calls.set_handler([](NodeId, std::string_view, const Calls::Answer&) {});
   for (uint32_t node = 1; node <= 3 * limits::kPeersMax; ++node) {
     server_.calls.on_request(NodeId(node), request_of(1));
@@ -385,7 +385,7 @@ void append_to(Outbox& outbox, NodeId peer, GroupId group, const std::string& by
   outbox.add(peer, group, ItemKind::kRaft, [&](std::string& out) { out.append(bytes); });
 }
 
-TEST(Outbox, all_groups_of_one_turn_share_one_frame_per_peer) {
+TEST(Outbox, all_groups_share_one_frame_per_peer_and_loop_iteration) {
   FakeNet net;
   Outbox outbox(net);
   for (uint32_t group = 1; group <= 5; ++group) {
@@ -418,7 +418,7 @@ TEST(Outbox, a_frame_leaves_early_when_it_is_full) {
   EXPECT_EQ(net.sent_.size(), 3u);
 }
 
-TEST(Outbox, an_item_that_would_burst_the_frame_gets_its_own) {
+TEST(Outbox, an_item_that_would_overflow_the_frame_gets_its_own_frame) {
   FakeNet net;
   Outbox outbox(net);
   append_to(outbox, NodeId(2), GroupId(1), std::string(limits::kFrameBytesTarget - 100, 'x'));
@@ -442,7 +442,7 @@ TEST(Outbox, an_item_that_fits_no_frame_is_dropped_and_counted) {
   EXPECT_EQ(outbox.counters().items, 2u);
 }
 
-TEST(Outbox, refused_frames_are_counted_and_told) {
+TEST(Outbox, refused_frames_are_counted_and_reported) {
   FakeNet net;
   Outbox outbox(net);
   std::vector<uint64_t> told;

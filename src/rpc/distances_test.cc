@@ -35,7 +35,7 @@ class distances : public ::testing::Test {
   int changes = 0;
 };
 
-TEST_F(distances, an_echo_shows_the_round_trip_without_the_time_that_it_was_held) {
+TEST_F(distances, the_round_trip_time_excludes_the_time_that_the_peer_held_the_echo) {
   EXPECT_FALSE(near.measured(NodeId(2)).has_value());
   exchange(150);
   EXPECT_EQ(near.measured(NodeId(2)), Duration::millis(150));
@@ -44,7 +44,7 @@ TEST_F(distances, an_echo_shows_the_round_trip_without_the_time_that_it_was_held
   EXPECT_EQ(changes, 1) << "jitter changes no time-out";
 }
 
-TEST_F(distances, a_pause_is_no_distance_but_a_longer_route_is) {
+TEST_F(distances, a_longer_route_raises_the_round_trip_estimate_but_a_pause_does_not) {
   exchange(1, 10);
   exchange(2'000);
   exchange(1, 10);
@@ -75,7 +75,7 @@ class Mirror final : public env::Net, public env::NetHandler {
   std::string arrived;
 };
 
-TEST(packing_net, large_frames_to_chosen_peers_are_smaller_on_the_wire) {
+TEST(frame_compression, large_frames_to_chosen_peers_are_smaller_on_the_wire) {
   Mirror mirror;
   PackingNet net(mirror, [](NodeId peer) { return peer == NodeId(2); });
   net.set_handler(&mirror);

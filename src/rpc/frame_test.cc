@@ -34,7 +34,7 @@ std::string random_bytes(Prng& prng, size_t size) {
   return bytes;
 }
 
-TEST(Frame, the_bytes_of_an_item_stand_as_the_format_page_says) {
+TEST(Frame, the_encoding_of_an_item_matches_the_documented_format) {
   std::string frame;
   begin_frame(frame);
   append(frame, {ItemKind::kRequest, GroupId(300), "hi"});
@@ -44,7 +44,7 @@ TEST(Frame, the_bytes_of_an_item_stand_as_the_format_page_says) {
                                10));
 }
 
-TEST(Frame, what_is_written_is_read) {
+TEST(Frame, items_round_trip) {
   Prng prng(testing::seed(1));
   for (int round = 0; round < 300; ++round) {
     std::vector<Sample> samples(prng.below(20));
@@ -107,7 +107,7 @@ TEST(Frame, a_short_item_does_not_keep_a_long_frame_alive) {
   EXPECT_TRUE(is_slice(item));
 }
 
-TEST(Frame, a_frame_that_is_cut_anywhere_gives_its_whole_items_and_then_says_so) {
+TEST(Frame, a_truncated_frame_yields_its_complete_items_and_then_an_error) {
   std::string frame;
   begin_frame(frame);
   append(frame, {ItemKind::kRaft, GroupId(1), "first"});
@@ -132,7 +132,7 @@ TEST(Frame, another_version_is_not_read) {
   EXPECT_FALSE(reader.ok());
 }
 
-TEST(Frame, any_bytes_are_read_within_their_bounds) {
+TEST(Frame, arbitrary_bytes_cause_no_out_of_bounds_read) {
   Prng prng(testing::seed(2));
   for (int round = 0; round < 20'000; ++round) {
     std::string bytes = random_bytes(prng, prng.below(60));
@@ -164,7 +164,7 @@ std::string beat(uint64_t incarnation, uint8_t level = 0) {
   return bytes;
 }
 
-TEST(Liveness, a_peer_is_alive_from_its_first_beat_until_the_timeout_after_its_last) {
+TEST(Liveness, a_peer_is_alive_from_its_first_heartbeat_until_the_timeout_after_its_last) {
   const NodeId peer(2);
   Liveness liveness(Duration::millis(100), 1, 0);
   EXPECT_FALSE(liveness.alive(peer, at(0)));
@@ -191,7 +191,7 @@ TEST(Liveness, a_peer_is_alive_from_its_first_beat_until_the_timeout_after_its_l
   }
 }
 
-TEST(Liveness, a_beat_that_does_not_parse_changes_nothing) {
+TEST(Liveness, a_malformed_heartbeat_is_ignored) {
   Liveness liveness(Duration::millis(100), 1, 0);
   EXPECT_EQ(liveness.on_beat(NodeId(2), "short", at(0)), Heard::kMalformed);
   EXPECT_FALSE(liveness.alive(NodeId(2), at(0)));
@@ -199,7 +199,7 @@ TEST(Liveness, a_beat_that_does_not_parse_changes_nothing) {
             Heard::kReturned);
 }
 
-TEST(Liveness, a_peer_keeps_the_level_that_it_reported_last) {
+TEST(Liveness, a_peer_keeps_the_format_level_that_it_reported_last) {
   const NodeId peer(2);
   Liveness liveness(Duration::millis(100), 1, 5);
   EXPECT_EQ(liveness.level_of(peer), 0);

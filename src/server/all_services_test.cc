@@ -12,7 +12,7 @@
 namespace quorate::server {
 namespace {
 
-TEST(services, each_has_a_number_and_names_of_its_own) {
+TEST(services, each_service_has_a_unique_id_and_unique_names) {
   std::set<state::ServiceId> ids;
   std::set<std::string> names;
   for (const verb::ServiceInfo& service : all_services()) {
@@ -31,7 +31,7 @@ TEST(services, each_has_a_number_and_names_of_its_own) {
   EXPECT_FALSE(ids.contains(state::ServiceId::kMeta)) << "it is no service for clients";
 }
 
-TEST(services, each_has_a_machine_whose_live_data_begins_at_zero) {
+TEST(services, each_service_has_a_state_machine_that_starts_without_live_data) {
   state::Registry registry;
   add_all(registry);
   for (const verb::ServiceInfo& service : all_services()) {

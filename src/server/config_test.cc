@@ -22,7 +22,7 @@ Result<Config> load(std::string file, std::vector<std::string> arguments = {},
   return load_config({std::move(file), "q.conf", std::move(env), std::move(arguments)});
 }
 
-TEST(config, defaults_are_those_of_the_table) {
+TEST(config, defaults_match_the_table_of_settings) {
   const Result<Config> config = load("");
   ASSERT_TRUE(config.ok()) << config.status().message();
   EXPECT_EQ(config->http_listen.text(), "127.0.0.1:8001");
@@ -47,7 +47,7 @@ TEST(config, the_log_syncs_as_the_configuration_says) {
   }
 }
 
-TEST(config, an_address_of_ipv6_reads_as_it_is_written) {
+TEST(config, an_ipv6_address_round_trips) {
   for (const std::string text : {"[::1]:8001", "[fe80::1%eth0]:1", "10.0.0.1:9001", "db:0"}) {
     const Result<Address> address = parse_address(text);
     ASSERT_TRUE(address.ok()) << text;
@@ -56,7 +56,7 @@ TEST(config, an_address_of_ipv6_reads_as_it_is_written) {
   EXPECT_EQ(parse_address("[::1]:8001")->host, "::1");
 }
 
-TEST(config, a_file_with_everything_in_it_is_read) {
+TEST(config, a_file_with_every_setting_is_parsed) {
   const Result<Config> config = load(R"(# three nodes
 node = 2
 data = "/var/lib/\"q\"" # where it lives
@@ -85,7 +85,7 @@ lease_reads = false
   EXPECT_FALSE(config->lease_reads);
 }
 
-TEST(config, a_node_that_listens_everywhere_tells_others_its_entry_of_the_cluster) {
+TEST(config, a_node_on_a_wildcard_address_advertises_its_address_from_the_member_list) {
   const std::vector<std::string> everywhere = {"--node",          "2",
                                                "--raft-listen",   "0.0.0.0:9001",
                                                "--http-listen",   "[::]:8001",
@@ -103,7 +103,7 @@ TEST(config, a_node_that_listens_everywhere_tells_others_its_entry_of_the_cluste
   EXPECT_FALSE(told->raft_advertise.has_value()) << "it listens where others find it";
 }
 
-TEST(config, a_node_that_is_alone_is_found_by_the_name_of_its_machine) {
+TEST(config, a_single_node_advertises_its_host_name) {
   ConfigSources sources;
   sources.arguments = {"--http-listen", "0.0.0.0:8001"};
   sources.host_name = "box";
@@ -112,7 +112,7 @@ TEST(config, a_node_that_is_alone_is_found_by_the_name_of_its_machine) {
   EXPECT_EQ(config->http_advertise->text(), "box:8001");
 }
 
-TEST(config, a_node_that_listens_everywhere_and_is_not_named_is_refused) {
+TEST(config, a_node_on_a_wildcard_address_without_an_advertised_address_is_refused) {
   const Result<Config> config =
       load("", {"--raft-listen", "0.0.0.0:9001", "--cluster-join", "10.0.0.1:8001"});
   ASSERT_FALSE(config.ok());
@@ -123,7 +123,7 @@ TEST(config, a_node_that_listens_everywhere_and_is_not_named_is_refused) {
                   .ok());
 }
 
-TEST(config, access_control_that_can_be_walked_around_is_doubted) {
+TEST(config, access_control_that_can_be_bypassed_causes_a_warning) {
   const std::string control = "[access]\ncontrol = true\n";
   const std::string raft = "[raft]\nlisten = \"10.0.0.1:9001\"\n";
   const std::string http = "[http]\nlisten = \"[::]:8001\"\nadvertise = \"a:8001\"\n";
@@ -146,7 +146,7 @@ TEST(config, access_control_that_can_be_walked_around_is_doubted) {
   EXPECT_NE(doubts(control + http)[0].find("in the clear"), std::string::npos);
 }
 
-TEST(config, a_variable_that_nearly_sets_something_is_told) {
+TEST(config, a_misspelled_environment_variable_is_reported) {
   EXPECT_TRUE(doubts_about_variables({"PATH", "QUORATE_TOKEN", "QUORATE_HTTP_LISTEN",
                                       "QUORATE_SERVICE_HOST", "QUORATE_PORT_8001_TCP_ADDR"})
                   .empty());
@@ -155,7 +155,7 @@ TEST(config, a_variable_that_nearly_sets_something_is_told) {
   EXPECT_TRUE(doubts[0].ends_with("did you mean QUORATE_ACCESS_CONTROL?")) << doubts[0];
 }
 
-TEST(config, an_open_node_knows_the_names_that_it_was_told) {
+TEST(config, the_allowed_host_names_include_all_configured_addresses) {
   const Result<Config> config = load(R"([http]
 listen = "0.0.0.0:8001"
 hosts = ["db.example", "*"]
@@ -194,7 +194,7 @@ struct WrongRow {
   const char* error;
 };
 
-TEST(config, what_is_wrong_is_named_with_its_line) {
+TEST(config, an_error_names_the_setting_and_its_line) {
   const WrongRow rows[] = {
       {"node = 0", "q.conf:1: 'node' must be a whole number from 1 to 4294967295"},
       {"\n[http]\nlisten = \"x\"", "q.conf:3: 'http.listen' must be an address such as"},
@@ -236,7 +236,7 @@ TEST(config, what_is_wrong_is_named_with_its_line) {
   }
 }
 
-TEST(config, all_errors_are_told_at_once) {
+TEST(config, all_errors_are_reported_together) {
   const Result<Config> config = load("node = 0\n[http]\nlisten = \"x\"\n", {"--dta", "--data"});
   ASSERT_FALSE(config.ok());
   const std::string& text = config.status().message();
@@ -262,7 +262,7 @@ TEST(config, a_line_that_cannot_be_read_hides_no_other_error) {
             "q.conf:12: 'log.level' must be one of info, warning, error");
 }
 
-TEST(config, what_keys_say_together_is_told_beside_what_one_says_alone) {
+TEST(config, conflicts_between_settings_are_reported_together_with_invalid_values) {
   const Result<Config> config = load(
       "node = 3\n[http]\nlisten = \"127.0.0.1:7001\"\n[storage]\nsync = \"x\"\n"
       "[cluster]\nnodes = [\"1=a:1\"]\njoin = [\"a:1\"]\n"
@@ -284,7 +284,7 @@ TEST(config, what_keys_say_together_is_told_beside_what_one_says_alone) {
                    .ok());
 }
 
-TEST(config, what_is_shown_loads_to_the_same) {
+TEST(config, the_printed_configuration_loads_to_the_same_values) {
   const ConfigSources sources{"node = 7\n", "q.conf", {}, {"--cluster-join", "a:1,b:2"}};
   const std::string shown = show_config(sources);
   EXPECT_NE(shown.find("node = 7  # q.conf:1\n"), std::string::npos) << shown;
@@ -295,7 +295,7 @@ TEST(config, what_is_shown_loads_to_the_same) {
   EXPECT_EQ(again->election_timeout_min.millis(), 150);
 }
 
-TEST(config, any_text_is_read_or_refused) {
+TEST(config, arbitrary_text_is_parsed_or_refused) {
   Prng prng(testing::seed(5));
   const std::string alphabet = "ab=\"\\[]#\n., 1_\xff";
   for (int i = 0; i < 3'000; ++i) {
@@ -309,7 +309,7 @@ TEST(config, any_text_is_read_or_refused) {
   }
 }
 
-TEST(config, every_key_has_a_default_that_it_takes) {
+TEST(config, every_setting_accepts_its_own_default) {
   for (const ConfigKey& key : config_keys()) {
     EXPECT_FALSE(key.help.empty()) << key.name;
     Config config;

@@ -210,7 +210,7 @@ TEST_F(Paced, scans_of_large_values_wait_for_each_other) {
   EXPECT_EQ(done_, 5);
 }
 
-TEST_F(Paced, a_later_write_to_the_key_does_not_pass) {
+TEST_F(Paced, a_later_write_to_the_same_key_does_not_overtake_a_paced_command) {
   write(kv::Put{.key = "a", .value = std::string(limits::kValueBytesMax, 'x')});
   write(kv::Put{.key = "b", .value = std::string(limits::kValueBytesMax, 'x')});
   write(kv::Put{.key = "b", .value = "last"});

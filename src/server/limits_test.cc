@@ -124,7 +124,7 @@ bool expect_limit(LimitCase limit_case, std::string (*ask)(ServerRig&, const Lim
   return ask(rig, limit_case) != beyond;
 }
 
-TEST(limits, each_declared_field_is_taken_at_its_limit_and_refused_beyond_it) {
+TEST(limits, each_declared_field_is_accepted_at_its_limit_and_refused_beyond_it) {
   ServerRig rig;
   size_t by_http = 0;
   size_t by_words = 0;
@@ -153,7 +153,7 @@ TEST(limits, each_declared_field_is_taken_at_its_limit_and_refused_beyond_it) {
   EXPECT_GT(by_words, 80u);
 }
 
-TEST(limits, a_pipeline_has_only_so_many_bytes_under_way) {
+TEST(limits, a_pipeline_has_a_limit_of_bytes_in_flight) {
   ServerRig rig;
   rig.groups.holds = true;
   const std::string set = command_of({"SET", "k", std::string(100'000, 'v')});
@@ -170,7 +170,7 @@ TEST(limits, a_pipeline_has_only_so_many_bytes_under_way) {
 }
 
 // This also covers keys, and the handwritten commands and routes.
-TEST(limits, no_command_or_route_stops_the_node_with_a_long_word_at_any_place) {
+TEST(limits, no_command_or_route_crashes_the_node_with_a_long_argument_in_any_position) {
   for (const size_t size : {limits::kKeyBytesMax, limits::kKeyBytesMax + 2}) {
     const std::string word(size, 'a');
     ServerRig rig;

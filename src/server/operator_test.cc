@@ -38,7 +38,7 @@ std::string who_may_stop(std::initializer_list<bool> ready) {
   return nodes;
 }
 
-TEST(must_run, a_node_may_stop_if_a_majority_is_ready_without_it) {
+TEST(safe_to_stop, a_node_may_stop_if_a_majority_is_ready_without_it) {
   EXPECT_EQ(who_may_stop({true}), "");
   EXPECT_EQ(who_may_stop({true, true}), "");
   EXPECT_EQ(who_may_stop({true, true, true}), "123");
@@ -47,7 +47,7 @@ TEST(must_run, a_node_may_stop_if_a_majority_is_ready_without_it) {
   EXPECT_EQ(who_may_stop({true, false, false, true, true}), "23");
 }
 
-TEST(chronicle, logs_each_change_once_and_repeated_failures_now_and_then) {
+TEST(operator_log, logs_each_change_once_and_repeated_failures_periodically) {
   const Stamp wall;
   const listener::StampClock clock(wall);
   std::string lines;
@@ -79,7 +79,7 @@ TEST(chronicle, logs_each_change_once_and_repeated_failures_now_and_then) {
 }
 
 // The directories of a machine's other processes are inside that of its first process.
-TEST(note_removal, says_to_keep_only_the_directory_of_a_first_process) {
+TEST(removal_message, only_the_first_process_of_a_host_is_advised_to_keep_its_directory) {
   const auto line_for = [](uint32_t processes, uint32_t node) {
     const Stamp wall;
     const listener::StampClock clock(wall);

@@ -8,7 +8,7 @@
 namespace quorate::resp {
 namespace {
 
-TEST(resp, transcripts) {
+TEST(resp, behaviour_matches_the_transcripts) {
   testing::check_transcripts(QUORATE_TESTDATA,
                              [] { return std::make_unique<ScriptOf<AllServices>>(); });
 }
@@ -32,7 +32,7 @@ TEST(resp, no_command_of_tasks_or_streams_is_accepted_inline) {
 }
 
 // The commands come from the table, so new ones are covered too. A failed ASSERT aborts the test.
-TEST(resp, no_command_stops_the_node_with_a_word_that_is_longer_than_any_name) {
+TEST(resp, no_command_crashes_the_node_with_an_argument_longer_than_any_name) {
   ServerRig rig;
   const std::string too_long(limits::kKeyBytesMax + 2, 'n');
   size_t attempted = 0;
@@ -54,7 +54,7 @@ TEST(resp, no_command_stops_the_node_with_a_word_that_is_longer_than_any_name) {
 }
 
 // The client reads nothing, so the connection stays open.
-TEST(resp, a_wait_that_is_given_up_while_its_region_is_looked_up_is_answered_once) {
+TEST(resp, a_wait_that_is_cancelled_during_the_cache_region_lookup_gets_one_reply) {
   ServerRig rig;
   rig.ask("SET k " + std::string(10'000, 'v'));
   TestPeer& peer = rig.peer("a");

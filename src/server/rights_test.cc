@@ -88,7 +88,7 @@ void add_rights(std::string_view service, std::string& table) {
   add_rights(service, static_cast<const typename M::Query*>(nullptr), table);
 }
 
-TEST(rights, each_verb_needs_what_the_table_says) {
+TEST(rights, each_command_needs_the_rights_that_the_table_lists) {
   std::string table =
       "# The rights that each verb needs. {field}: over that name; *: over all names.\n"
       "# Some options need more, such as those that return an old value.\n";

@@ -11,7 +11,7 @@
 namespace quorate::state {
 namespace {
 
-TEST(batch, what_is_written_is_read_back) {
+TEST(batch, commands_round_trip_through_a_batch) {
   BatchWriter writer;
   const CommandKey key = CommandKey::of("order-17");
   writer.add({.service = ServiceId::kKv, .body = "plain"});
@@ -35,7 +35,7 @@ TEST(batch, what_is_written_is_read_back) {
   EXPECT_TRUE(reader.ok());
 }
 
-TEST(batch, any_bytes_are_read_without_harm) {
+TEST(batch, arbitrary_bytes_are_handled_safely) {
   Prng prng(testing::seed(1));
   for (int round = 0; round < 20'000; ++round) {
     std::string payload(prng.below(60), 0);

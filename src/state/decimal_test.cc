@@ -76,7 +76,7 @@ TEST(decimal, sums_are_exact) {
   }
 }
 
-TEST(decimal, what_is_written_is_read_again_and_any_bytes_do_no_harm) {
+TEST(decimal, numbers_round_trip_and_arbitrary_bytes_are_handled_safely) {
   Prng random(testing::seed(3));
   constexpr std::string_view kAlphabet = "0123456789.eE+-xp";
   int numbers = 0;

@@ -24,7 +24,7 @@ namespace {
   return true;
 }();
 
-TEST(batch, a_payload_cut_short_says_so) {
+TEST(batch, a_truncated_payload_is_detected) {
   BatchWriter writer;
   writer.add({.service = ServiceId::kKv, .body = "hello"});
   const std::string payload = writer.build();
@@ -35,7 +35,7 @@ TEST(batch, a_payload_cut_short_says_so) {
   }
 }
 
-TEST(group_machine, what_the_next_command_looks_at_is_fetched_in_steps) {
+TEST(group_machine, the_data_of_the_next_command_is_prefetched_in_stages) {
   Group group;
   (void)group.word("first");
   const auto* const journal = typed<Diary>(group.machine.service(ServiceId::kKv));
@@ -52,7 +52,7 @@ TEST(group_machine, what_the_next_command_looks_at_is_fetched_in_steps) {
   EXPECT_EQ(group.machine.prefetch(3, "\xff", 0), 0u) << "bytes that are no payload";
 }
 
-TEST(group_machine, any_bytes_as_a_command_of_the_node_do_no_harm) {
+TEST(group_machine, arbitrary_bytes_as_an_internal_command_are_handled_safely) {
   Prng prng(testing::seed(2));
   Group group;
   for (int round = 0; round < 10'000; ++round) {
@@ -65,7 +65,7 @@ TEST(group_machine, any_bytes_as_a_command_of_the_node_do_no_harm) {
   group.machine.check_invariants();
 }
 
-TEST(group_machine, refusals_of_a_machine_are_kept_like_any_answer) {
+TEST(group_machine, command_errors_are_stored_for_retries_like_any_response) {
   Group group;
   EXPECT_TRUE(contains(group.keyed("bad", "one"), "not a word"));
   EXPECT_EQ(group.keyed("bad", "one"),
@@ -155,7 +155,7 @@ class EntryBudget : public ::testing::Test, private AnswerSink, private Pace {
   std::string result_;
 };
 
-TEST_F(EntryBudget, a_service_that_has_used_its_steps_does_not_affect_others) {
+TEST_F(EntryBudget, a_service_that_has_exhausted_its_budget_does_not_affect_others) {
   EXPECT_EQ(apply("LlLlkqLQ"), "LlL-kq-Q");
   EXPECT_EQ(apply("LLL"), "LL-");
 }
@@ -164,18 +164,18 @@ TEST_F(EntryBudget, all_services_together_have_a_limit_too) {
   EXPECT_EQ(apply("KKKKKQQlKlkc"), "KKKKKQQlK-kc");
 }
 
-TEST_F(EntryBudget, queries_during_a_pause_do_not_count) { EXPECT_EQ(apply("lllll"), "lllll"); }
+TEST_F(EntryBudget, queries_during_a_yield_do_not_count_against_the_budget) { EXPECT_EQ(apply("lllll"), "lllll"); }
 
-TEST_F(EntryBudget, there_is_no_limit_at_level_0) { EXPECT_EQ(apply("LLLL", 0), "LLLL"); }
+TEST_F(EntryBudget, there_is_no_limit_at_format_level_0) { EXPECT_EQ(apply("LLLL", 0), "LLLL"); }
 
-TEST_F(EntryBudget, a_refusal_is_not_stored_and_does_not_hide_a_stored_answer) {
+TEST_F(EntryBudget, a_budget_refusal_is_not_stored_and_does_not_hide_a_stored_response) {
   const CommandKey key = CommandKey::of("key");
   EXPECT_EQ(apply("LLl", 1, key), "LL-");
   EXPECT_EQ(apply("l", 1, key), "l");
   EXPECT_EQ(apply("LLl", 1, key), "LLl");
 }
 
-TEST(group_machine, a_release_with_other_words_comes_to_the_same_state) {
+TEST(group_machine, a_release_with_different_error_messages_reaches_the_same_state) {
   const auto digest_with = [](std::string_view words) {
     const std::string_view before = std::exchange(Diary::words, words);
     Group group;
@@ -186,7 +186,7 @@ TEST(group_machine, a_release_with_other_words_comes_to_the_same_state) {
   EXPECT_EQ(digest_with("that is no word"), digest_with("use another word"));
 }
 
-TEST(group_machine, a_command_that_this_release_does_not_know_is_a_failure_and_not_an_answer) {
+TEST(group_machine, an_unknown_command_fails_the_apply_instead_of_returning_an_error_response) {
   struct Row {
     std::string_view what;
     BatchCommand command;
@@ -209,7 +209,7 @@ TEST(group_machine, a_command_that_this_release_does_not_know_is_a_failure_and_n
   }
 }
 
-TEST(group_machine, a_command_sees_the_highest_level_in_the_log_so_far) {
+TEST(group_machine, a_command_sees_the_highest_format_level_in_the_log_so_far) {
   Group group;
   const auto level_after = [&group](uint8_t level) {
     group.apply({.service = ServiceId::kKv, .body = "word", .level = level});
@@ -220,7 +220,7 @@ TEST(group_machine, a_command_sees_the_highest_level_in_the_log_so_far) {
   EXPECT_EQ(level_after(0), 1);
 }
 
-TEST(group_machine, a_service_that_is_not_here_is_refused) {
+TEST(group_machine, a_command_for_a_service_that_the_group_lacks_is_refused) {
   Group group;
   EXPECT_TRUE(contains(group.apply({.service = ServiceId::kMeta, .body = "x"}), "no such service"));
   EXPECT_EQ(group.machine.service(ServiceId::kLock), nullptr);
@@ -228,13 +228,13 @@ TEST(group_machine, a_service_that_is_not_here_is_refused) {
   EXPECT_FALSE(group.machine.query(ServiceId::kLock, "", group.now, answer).ok());
 }
 
-TEST(group_machine, the_typed_machine_is_found_behind_its_host) {
+TEST(group_machine, the_typed_machine_is_reachable_through_its_type_erased_wrapper) {
   Group group;
   EXPECT_NE(typed<Diary>(group.machine.service(ServiceId::kKv)), nullptr);
   EXPECT_EQ(typed<Diary>(nullptr), nullptr);
 }
 
-TEST(group_machine, meta_lives_in_group_zero_alone_and_alone) {
+TEST(group_machine, only_group_zero_has_the_meta_service_and_it_has_no_other_service) {
   Registry registry = diary_registry();
   const GroupMachine meta(registry, GroupId(0));
   const GroupMachine data(registry, GroupId(1));
@@ -245,7 +245,7 @@ TEST(group_machine, meta_lives_in_group_zero_alone_and_alone) {
 }
 
 // A retry must be recognised by a replica that got its state as a snapshot.
-TEST(group_machine, a_restored_replica_knows_the_answers_and_goes_on_alike) {
+TEST(group_machine, a_restored_replica_keeps_the_stored_responses_and_behaves_identically) {
   for (uint64_t seed = 1; seed <= 30; ++seed) {
     Prng prng(testing::seed(seed));
     Group group;
@@ -277,7 +277,7 @@ TEST(group_machine, a_restored_replica_knows_the_answers_and_goes_on_alike) {
   }
 }
 
-TEST(group_machine, an_image_is_of_one_moment_over_all_parts) {
+TEST(group_machine, a_snapshot_is_consistent_across_all_services) {
   Prng prng(testing::seed(5));
   Group group;
   for (uint32_t slot = 1; slot <= 100; ++slot) {
@@ -298,7 +298,7 @@ TEST(group_machine, an_image_is_of_one_moment_over_all_parts) {
 }
 
 // The node's event loop is blocked while it writes one piece.
-TEST(group_machine, many_new_keys_do_not_make_one_piece_of_an_image_long) {
+TEST(group_machine, many_new_keys_do_not_make_one_snapshot_chunk_large) {
   Group group;
   for (int count = 1; count <= 99; ++count) {
     group.word("old");
@@ -315,7 +315,7 @@ TEST(group_machine, many_new_keys_do_not_make_one_piece_of_an_image_long) {
   EXPECT_GE(pieces, 10u);
 }
 
-TEST(group_machine, a_damaged_image_is_refused_and_leaves_nothing) {
+TEST(group_machine, a_damaged_snapshot_is_refused_and_leaves_an_empty_state) {
   Prng prng(testing::seed(7));
   Group group;
   group.in_slot("w", 1);

@@ -10,7 +10,7 @@ namespace {
 constexpr uint64_t tagged(uint8_t tag) { return uint64_t{tag} << 56; }
 
 // An erased entry's reference stays in its slot, so no tag may match that slot.
-TEST(HashIndex, a_slot_that_was_freed_is_never_looked_at) {
+TEST(HashIndex, a_freed_slot_is_never_read) {
   for (int tag = 0; tag < 256; ++tag) {
     Entries entries;
     HashIndex index(entries);
@@ -26,7 +26,7 @@ TEST(HashIndex, a_slot_that_was_freed_is_never_looked_at) {
 }
 
 // A bucket's slots are compared eight at a time. A match must not spill into a neighbouring slot.
-TEST(HashIndex, only_slots_of_the_same_tag_are_looked_at) {
+TEST(HashIndex, only_slots_with_a_matching_tag_are_compared) {
   Entries entries;
   HashIndex index(entries);
   std::vector<Ref> refs;

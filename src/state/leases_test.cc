@@ -26,7 +26,7 @@ class LeasesTest : public ::testing::Test {
   bool there = true;
 };
 
-TEST_F(LeasesTest, who_was_heard_is_silent_since_then) {
+TEST_F(LeasesTest, the_idle_time_of_an_owner_counts_from_its_last_heartbeat) {
   pass(Duration::seconds(7));
   hear("a");
   pass(Duration::seconds(2));
@@ -35,7 +35,7 @@ TEST_F(LeasesTest, who_was_heard_is_silent_since_then) {
   EXPECT_EQ(leases.silence_of(ServiceId::kQueue, "a", now).millis(), 9'000);
 }
 
-TEST_F(LeasesTest, a_new_leader_has_heard_nobody_and_counts_from_when_it_began) {
+TEST_F(LeasesTest, a_new_leader_counts_idle_time_from_the_start_of_its_leadership) {
   hear("a");
   pass(Duration::seconds(9));
   leases.end();
@@ -46,7 +46,7 @@ TEST_F(LeasesTest, a_new_leader_has_heard_nobody_and_counts_from_when_it_began) 
   EXPECT_EQ(silence("a"), 1'000);
 }
 
-TEST_F(LeasesTest, silence_counts_only_while_somebody_listens) {
+TEST_F(LeasesTest, idle_time_is_reset_after_the_leader_was_paused) {
   hear("a");
   for (int i = 0; i < 10; ++i) {
     pass(Duration::millis(900));
@@ -61,7 +61,7 @@ TEST_F(LeasesTest, silence_counts_only_while_somebody_listens) {
   EXPECT_EQ(silence("a"), 500);
 }
 
-TEST_F(LeasesTest, those_that_are_gone_take_no_room) {
+TEST_F(LeasesTest, owners_that_are_gone_use_no_memory) {
   there = false;
   for (int number = 0; number < 100'000; ++number) {
     hear("owner-" + std::to_string(number));

@@ -7,7 +7,7 @@
 namespace quorate::state {
 namespace {
 
-TEST(encoded_status, an_answer_that_is_kept_loses_its_words_and_keeps_its_reason) {
+TEST(encoded_status, a_stored_error_drops_its_message_and_keeps_its_reason) {
   for (const ReasonRow& row : reason_table().subspan(1)) {
     const Status refusal = Status(row.reason).saying("words of this release");
     std::string answer;
@@ -24,7 +24,7 @@ TEST(encoded_status, an_answer_that_is_kept_loses_its_words_and_keeps_its_reason
   }
 }
 
-TEST(encoded_status, each_status_has_one_form_and_other_bytes_are_refused) {
+TEST(encoded_status, each_status_has_one_encoding_and_other_bytes_are_refused) {
   for (int first = 1; first < 256; ++first) {
     for (int second = 0; second < 256; ++second) {
       const std::string bytes = {static_cast<char>(first), static_cast<char>(second), 1, 'x'};

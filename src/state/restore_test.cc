@@ -75,7 +75,7 @@ TEST_F(Restoring, a_restore_of_only_the_users_keeps_the_data_and_raises_the_toke
   EXPECT_GT(target_.machine.sessions().foreseen({target_.now, Index(1)}).token_floor, 0u);
 }
 
-TEST_F(Restoring, an_image_with_a_gap_or_a_changed_byte_is_never_committed) {
+TEST_F(Restoring, a_snapshot_with_a_gap_or_a_changed_byte_is_never_committed) {
   step({Kind::kBegin, 7});
   EXPECT_TRUE(contains(load(10, 20), "out of order"));
   step({Kind::kBegin, 7});

@@ -30,7 +30,7 @@ TEST(sessions, commands_that_overtake_each_other_are_each_run_once) {
   EXPECT_EQ(group.in_slot("early", 2), "2:early");
 }
 
-TEST(sessions, a_node_repeats_in_slots_without_opening_its_session) {
+TEST(sessions, retries_of_a_node_are_deduplicated_per_slot_without_opening_a_session) {
   Group group;
   for (uint32_t slot = 0; slot < 128; ++slot) {
     group.word("w", kSession, SlotUse{slot, 1}.sequence());
@@ -42,7 +42,7 @@ TEST(sessions, a_node_repeats_in_slots_without_opening_its_session) {
   group.machine.check_invariants();
 }
 
-TEST(sessions, the_answers_in_slots_lose_their_older_half_when_they_are_too_large) {
+TEST(sessions, the_older_half_of_the_stored_responses_is_dropped_at_the_size_limit) {
   const std::string large(limits::kSessionBytesMax / 4, 'x');
   SlotAnswers answers;
   for (uint32_t slot = 0; slot < 5; ++slot) {
@@ -76,7 +76,7 @@ TEST(sessions, expire_only_by_command_and_never_while_in_use) {
   group.machine.check_invariants();
 }
 
-TEST(sessions, an_expire_command_from_the_future_takes_only_what_is_due_now) {
+TEST(sessions, an_expire_command_with_a_future_time_removes_only_sessions_that_are_due) {
   Group group;
   group.in_slot("a", 0);
   const std::string body = encode(ExpireSessions{Stamp::never(), 1'000});
@@ -92,14 +92,14 @@ TEST(sessions, stay_open_when_the_clock_of_a_new_leader_is_ahead) {
   EXPECT_EQ(group.in_slot("a", 0), "1:a");
 }
 
-TEST(keys, an_answer_too_long_to_keep_is_never_run_twice) {
+TEST(idempotency, a_command_whose_response_is_too_long_to_store_is_never_run_twice) {
   Group group;
   EXPECT_EQ(group.keyed("long", "one").size(), limits::kSessionAnswerBytesMax + 1);
   EXPECT_TRUE(contains(group.keyed("long", "one"), "unknown_outcome"));
   EXPECT_EQ(group.keyed("after", "two"), "2:after");
 }
 
-TEST(keys, a_retry_by_key_is_recognised_until_its_time_is_over) {
+TEST(idempotency, a_retry_is_recognised_until_its_key_expires) {
   Group group;
   EXPECT_EQ(group.keyed("a", "order-1"), "1:a");
   EXPECT_EQ(group.keyed("a", "order-1"), "1:a");
@@ -119,7 +119,7 @@ void fill_with_keys(Group& group) {
   }
 }
 
-TEST(keys, none_goes_while_clients_repeat_their_requests_nor_does_a_session) {
+TEST(idempotency, no_key_or_session_is_evicted_within_the_retry_window) {
   Group group;
   fill_with_keys(group);
   group.in_slot("w", 0);
@@ -131,14 +131,14 @@ TEST(keys, none_goes_while_clients_repeat_their_requests_nor_does_a_session) {
   group.machine.check_invariants();
 }
 
-TEST(keys, a_key_that_is_marked_again_keeps_the_longer_time) {
+TEST(idempotency, a_key_that_is_marked_as_a_retry_twice_keeps_the_larger_age) {
   const CommandKey key = CommandKey::of("0");
   const CommandKey marked = repeated(key, Duration::seconds(20));
   EXPECT_EQ(repeated(marked, Duration::seconds(1)), marked);
   EXPECT_EQ(repeated(marked, Duration::seconds(30)), repeated(key, Duration::seconds(30)));
 }
 
-TEST(keys, a_late_retry_that_says_so_is_never_run_again) {
+TEST(idempotency, a_late_request_that_is_marked_as_a_retry_is_never_run_again) {
   Group group;
   const auto retry = [&group](std::string_view key, Duration since) {
     return group.apply(
@@ -166,7 +166,7 @@ TEST(keys, a_late_retry_that_says_so_is_never_run_again) {
 }
 
 // No single clock measures the time between two leaders, so a jump may be due to a wrong clock.
-TEST(keys, are_kept_when_the_clock_of_a_new_leader_is_ahead) {
+TEST(idempotency, are_kept_when_the_clock_of_a_new_leader_is_ahead) {
   Group group;
   EXPECT_EQ(group.keyed("a", "one"), "1:a");
   group.now = group.now + Duration::seconds(60);
@@ -186,7 +186,7 @@ TEST(keys, are_kept_when_the_clock_of_a_new_leader_is_ahead) {
   EXPECT_EQ(group.keyed("a", "one"), "2:a");
 }
 
-TEST(keys, the_oldest_go_when_there_are_too_many) {
+TEST(idempotency, the_oldest_keys_are_evicted_at_the_limit) {
   Group group;
   for (size_t number = 0; number <= limits::kKeyedAnswersMax; ++number) {
     if (number % 50 == 0) {
@@ -204,7 +204,7 @@ TEST(keys, the_oldest_go_when_there_are_too_many) {
   EXPECT_GE(again, 1u);
 }
 
-TEST(keys, what_was_refused_for_now_is_done_when_it_comes_again) {
+TEST(idempotency, a_temporarily_refused_command_is_applied_when_it_is_retried) {
   Group group;
   EXPECT_TRUE(contains(group.keyed("full", "order-1"), "full for now"));
   EXPECT_EQ(group.keyed("full", "order-1"), "2:full");

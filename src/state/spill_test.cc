@@ -82,7 +82,7 @@ TEST(spill, memory_stays_within_its_bound_and_all_items_can_be_read) {
 }
 
 // The items resemble a queue in which one message in a hundred is dead or has a long delay.
-TEST(spill, the_room_of_removed_items_comes_back_though_their_neighbours_stay) {
+TEST(spill, the_space_of_removed_items_is_reclaimed_although_their_neighbours_stay) {
   StringDisk disk(0);
   Spill spill;
   spill.use(disk);
@@ -105,7 +105,7 @@ TEST(spill, the_room_of_removed_items_comes_back_though_their_neighbours_stay) {
   EXPECT_LE(disk.bytes(), staying.size() * 2 * SpillArea::kPageBytes);
 }
 
-TEST(spill, a_snapshot_still_reads_what_is_removed_meanwhile) {
+TEST(spill, a_snapshot_can_read_items_that_are_removed_meanwhile) {
   StringDisk disk(0);
   Spill spill;
   spill.use(disk);
@@ -124,7 +124,7 @@ TEST(spill, a_snapshot_still_reads_what_is_removed_meanwhile) {
   spill.check_invariants();
 }
 
-TEST(spill, a_block_that_is_emptied_while_it_is_written_goes_after_the_snapshot) {
+TEST(spill, a_block_that_is_emptied_during_its_write_is_freed_after_the_snapshot) {
   StringDisk disk(0);
   Spill spill;
   spill.use(disk);
@@ -140,7 +140,7 @@ TEST(spill, a_block_that_is_emptied_while_it_is_written_goes_after_the_snapshot)
   EXPECT_EQ(disk.bytes(), 0u);
 }
 
-TEST(spill, a_full_disk_loses_nothing_and_is_tried_again) {
+TEST(spill, a_write_to_a_full_disk_loses_nothing_and_is_retried) {
   StringDisk disk(0);
   Spill spill;
   spill.use(disk);
@@ -156,7 +156,7 @@ TEST(spill, a_full_disk_loses_nothing_and_is_tried_again) {
 }
 
 // A restore adds the items in key order, not in the order of their addresses.
-TEST(spill, items_may_come_back_in_any_order) {
+TEST(spill, items_can_be_restored_in_any_order) {
   StringDisk disk(64 * 1024);
   Spill first;
   Filled filled(first);
@@ -209,7 +209,7 @@ TEST(spill, after_a_restore_nothing_is_written_where_the_newest_block_was_discar
   restored.check();
 }
 
-TEST(spill, damage_is_found_and_nobody_gets_the_bytes) {
+TEST(spill, damaged_bytes_are_detected_and_never_returned) {
   StringDisk disk(0);
   Spill spill;
   spill.use(disk);
@@ -224,7 +224,7 @@ TEST(spill, damage_is_found_and_nobody_gets_the_bytes) {
   EXPECT_EQ(spill.read(filled.items[50].first), filled.items[50].second);
 }
 
-TEST(spill, any_order_of_puts_and_removals_leaves_what_it_should) {
+TEST(spill, random_puts_and_removals_leave_the_expected_items) {
   for (uint64_t seed = 1; seed <= 20; ++seed) {
     Prng prng(testing::seed(seed));
     StringDisk disk(prng.below(3) * 200'000);

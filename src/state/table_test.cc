@@ -142,7 +142,7 @@ TEST(table, keys_that_were_chosen_to_collide_are_spread_over_the_buckets) {
   EXPECT_GT(buckets.size(), 800u);
 }
 
-TEST(table, does_what_a_map_does) {
+TEST(table, behaves_like_a_map) {
   for (uint64_t seed = 1; seed <= 10; ++seed) {
     for (const KeyMaker& make_key : key_makers()) {
       Prng prng(testing::seed(seed));
@@ -161,7 +161,7 @@ TEST(table, does_what_a_map_does) {
 }
 
 // Such keys are found in the ordered index, and a change follows the path of that search.
-TEST(table, does_what_a_map_does_with_unhashed_keys_and_outdated_paths) {
+TEST(table, behaves_like_a_map_with_unhashed_keys_and_outdated_paths) {
   Prng prng(testing::seed(1));
   Table table('u');
   std::map<std::string, std::string> model;
@@ -203,7 +203,7 @@ TEST(table, shrinks_to_nothing_when_all_is_erased) {
   EXPECT_LT(table.memory_bytes(), full / 4);
 }
 
-TEST(table, walks_both_ways_from_any_key) {
+TEST(table, iterates_in_both_directions_from_any_key) {
   Prng prng(testing::seed(3));
   Table table;
   Model model;
@@ -234,7 +234,7 @@ TEST(table, walks_both_ways_from_any_key) {
 
 // Searches a tree with one leaf and trees with many, whose outermost nodes store the common prefix
 // of their own keys.
-TEST(table, a_search_may_be_for_what_no_key_begins_with) {
+TEST(table, a_seek_works_for_a_key_that_shares_no_prefix_with_stored_keys) {
   for (const int count : {1, 2, 40, 5'000}) {
     Table table;
     Model model;
@@ -290,7 +290,7 @@ std::map<std::string, int> draw(const Table& table, const std::string& begin,
   return seen;
 }
 
-TEST(table, any_key_of_a_range_is_as_likely_as_any_other) {
+TEST(table, a_random_key_is_drawn_uniformly_from_a_range) {
   Table table;
   EXPECT_FALSE(table.any_between("a", "b", 1).valid());
   for (int i = 0; i < 5'000; ++i) {
@@ -349,7 +349,7 @@ TEST(table, keys_of_a_megabyte_keep_their_order) {
   EXPECT_EQ(table.at_rank(64).record(), "A");
 }
 
-TEST(table, an_empty_table_has_no_ends) {
+TEST(table, an_empty_table_has_no_first_or_last_key) {
   const Table table;
   EXPECT_FALSE(table.first().valid());
   EXPECT_FALSE(table.last().valid());
@@ -358,7 +358,7 @@ TEST(table, an_empty_table_has_no_ends) {
   EXPECT_FALSE(table.find("a").has_value());
 }
 
-TEST(table, the_digest_does_not_depend_on_the_way_there) {
+TEST(table, the_digest_does_not_depend_on_the_order_of_operations) {
   Prng prng(testing::seed(5));
   Table forth;
   Table back;
@@ -377,7 +377,7 @@ TEST(table, the_digest_does_not_depend_on_the_way_there) {
 
 // The most important property: the image shows the state at freeze(), whatever changed while it was
 // written.
-TEST(table, an_image_shows_the_moment_of_the_freeze) {
+TEST(table, a_snapshot_is_unaffected_by_later_writes) {
   for (uint64_t seed = 1; seed <= 60; ++seed) {
     Prng prng(testing::seed(seed));
     const KeyMaker make_key = key_makers()[seed % 5];
@@ -408,7 +408,7 @@ TEST(table, an_image_shows_the_moment_of_the_freeze) {
   }
 }
 
-TEST(table, a_freeze_may_be_dropped_half_way_and_begun_again) {
+TEST(table, a_snapshot_can_be_abandoned_halfway_and_started_again) {
   Prng prng(testing::seed(11));
   Table table;
   Model model;
@@ -425,7 +425,7 @@ TEST(table, a_freeze_may_be_dropped_half_way_and_begun_again) {
   expect_equal(restored, model);
 }
 
-TEST(table, many_new_keys_do_not_make_one_piece_long) {
+TEST(table, many_new_keys_do_not_make_one_snapshot_chunk_large) {
   Table table;
   table.put("kz", "last");
   const std::unique_ptr<SnapshotSource> source = table.freeze();
@@ -440,7 +440,7 @@ TEST(table, many_new_keys_do_not_make_one_piece_long) {
   EXPECT_GE(pieces, 10u);
 }
 
-TEST(table, keys_behind_all_of_their_kind_take_no_more_memory_while_an_image_is_written) {
+TEST(table, keys_appended_after_their_prefix_range_need_no_extra_memory_during_a_snapshot) {
   Table frozen;
   Table other;
   for (const char* const key : {"", "a", "key 1", "z", "\xff"}) {
@@ -461,7 +461,7 @@ TEST(table, keys_behind_all_of_their_kind_take_no_more_memory_while_an_image_is_
   EXPECT_EQ(restored.size(), 5u);
 }
 
-TEST(table, a_damaged_image_is_refused_and_leaves_nothing) {
+TEST(table, a_damaged_snapshot_is_refused_and_leaves_an_empty_state) {
   Prng prng(testing::seed(13));
   Table table;
   Model model;
@@ -484,7 +484,7 @@ TEST(table, a_damaged_image_is_refused_and_leaves_nothing) {
   EXPECT_TRUE(restore(restored, image, prng).ok());
 }
 
-TEST(table, any_bytes_restore_to_an_error) {
+TEST(table, restoring_arbitrary_bytes_fails_with_an_error) {
   Prng prng(testing::seed(17));
   Table table;
   for (int round = 0; round < 3'000; ++round) {
@@ -492,7 +492,7 @@ TEST(table, any_bytes_restore_to_an_error) {
   }
 }
 
-TEST(slab, references_stay_apart_and_chunks_return) {
+TEST(slab, allocations_do_not_overlap_and_empty_chunks_are_freed) {
   Prng prng(testing::seed(19));
   Slab slab(40);  // so that both narrow and wide chunks occur
   std::vector<std::pair<Slab::Ref, std::string>> blocks;
@@ -550,7 +550,7 @@ TEST(slab, a_wide_chunk_has_more_blocks_and_can_be_compacted) {
   }
 }
 
-TEST(slab, a_capacity_holds_what_was_asked_for) {
+TEST(slab, the_capacity_of_a_block_is_at_least_the_requested_size) {
   size_t before = 0;
   for (size_t bytes = 1; bytes <= 40'000; ++bytes) {
     const size_t capacity = Slab::capacity(bytes);
@@ -561,7 +561,7 @@ TEST(slab, a_capacity_holds_what_was_asked_for) {
   }
 }
 
-TEST(due, comes_in_the_order_of_stamps_and_then_of_items) {
+TEST(deadline_index, items_are_ordered_by_timestamp_and_then_by_id) {
   Prng prng(testing::seed(23));
   Due due;
   std::map<std::pair<int64_t, std::string>, bool> model;

@@ -90,7 +90,7 @@ std::vector<std::string> failures_of(const Directory& directory) {
   return messages;
 }
 
-TEST(transcript, stories_beside_the_code_are_checked) {
+TEST(transcript, the_transcripts_in_the_testdata_directory_are_checked) {
   check_transcripts(QUORATE_TESTDATA, make_counter);
 }
 
@@ -146,7 +146,7 @@ TEST(transcript, rewriting_replaces_only_the_expected_parts) {
   EXPECT_EQ(fs::exists(directory.path() + "/story.txt.new"), false);
 }
 
-TEST(transcript, only_the_value_one_asks_for_a_rewrite) {
+TEST(transcript, a_rewrite_variable_of_zero_does_not_rewrite) {
   const Directory directory;
   const Rewrite off("0");
   directory.write("story.txt", "add 1\n----\nwrong\n");
@@ -154,7 +154,7 @@ TEST(transcript, only_the_value_one_asks_for_a_rewrite) {
   EXPECT_EQ(directory.read("story.txt"), "add 1\n----\nwrong\n");
 }
 
-TEST(transcript, what_is_no_transcript_fails_even_when_rewriting) {
+TEST(transcript, a_malformed_transcript_fails_even_when_rewriting) {
   struct Row {
     const char* text;
     const char* error;
@@ -176,7 +176,7 @@ TEST(transcript, what_is_no_transcript_fails_even_when_rewriting) {
   }
 }
 
-TEST(transcript, what_is_parsed_is_rendered_back) {
+TEST(transcript, a_parsed_transcript_renders_to_the_same_text) {
   const char* text = "# Top.\n\nadd 1\n----\ncount=1\n\n# Between.\n\nquiet\n----\n\n# End.\n";
   EXPECT_EQ(render_transcript(parse_transcript(text)), text);
 }

@@ -72,7 +72,7 @@ TEST(verb_bytes, the_lowest_version_that_carries_the_value_is_written) {
   }
 }
 
-TEST(verb_bytes, a_verb_that_an_older_release_does_not_have_is_not_taken_for_another) {
+TEST(verb_bytes, an_older_release_does_not_mistake_a_new_command_for_another) {
   EXPECT_EQ(OldMachine::decode_command(verb_bytes(New(Paint{"w"}))).status().code(),
             Code::kCorrupted);
 }
@@ -87,7 +87,7 @@ struct PaintAll {
   bool operator==(const PaintAll&) const = default;
 };
 
-TEST(verb_bytes, a_new_field_of_an_item_is_in_the_version_of_its_verb) {
+TEST(verb_bytes, a_new_field_of_a_nested_item_raises_the_version_of_its_command) {
   std::string bytes;
   EXPECT_EQ(write_verb<std::variant<PaintAll>>(PaintAll{{{"v", 0, 0}, {"w", 6, 0}}}, bytes), 3);
   std::variant<PaintAll> back;
@@ -95,7 +95,7 @@ TEST(verb_bytes, a_new_field_of_an_item_is_in_the_version_of_its_verb) {
   EXPECT_EQ(std::get<PaintAll>(back), (PaintAll{{{"v", 0, 0}, {"w", 6, 0}}}));
 }
 
-TEST(verb_bytes, a_copy_of_a_verb_has_the_fields_of_all_versions) {
+TEST(verb_bytes, a_copy_of_a_command_has_the_fields_of_all_versions) {
   const NewPaint verb{"w", 6, 2};
   EXPECT_EQ(*OwnedVerb(verb), verb);
 }
@@ -137,11 +137,11 @@ struct Wall {
   bool operator==(const Wall&) const = default;
 };
 
-TEST(verb_records, what_older_releases_wrote_is_read) {
+TEST(verb_records, records_of_older_releases_are_read) {
   expect_record<Wall>({"010164", "01016404", "0101640405"});
 }
 
-TEST(verb_records, a_release_writes_the_bytes_of_older_ones_until_a_new_field_is_set) {
+TEST(verb_records, the_old_encoding_is_written_until_a_new_field_is_set) {
   const struct {
     Wall wall;
     std::string_view bytes;
@@ -160,7 +160,7 @@ TEST(verb_records, a_release_writes_the_bytes_of_older_ones_until_a_new_field_is
   }
 }
 
-TEST(verb_records, a_cut_and_bytes_that_no_release_writes_are_noticed) {
+TEST(verb_records, truncated_and_noncanonical_records_are_detected) {
   Wall back;
   for (const std::string_view bytes :
        {"", "05", "0501", "05017700", "0501770600", "05017706ff", "050177060701"}) {
@@ -168,7 +168,7 @@ TEST(verb_records, a_cut_and_bytes_that_no_release_writes_are_noticed) {
   }
 }
 
-TEST(verb_check, a_refusal_names_the_field_and_what_it_may_be) {
+TEST(verb_check, an_error_names_the_field_and_its_allowed_values) {
   const struct {
     Rule rule;
     Measure measure;

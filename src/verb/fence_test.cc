@@ -17,7 +17,7 @@ constexpr Duration kWeek = kFenceKept;
 
 Fence with(uint64_t token) { return {DomainId(), "report", Token(token)}; }
 
-TEST(fence, refuses_whoever_is_older_than_somebody_who_came) {
+TEST(fence, a_token_older_than_the_highest_seen_is_refused) {
   const FenceMark mark{Token(7), kNow + kWeek};
   const struct {
     const char* what;
@@ -50,14 +50,14 @@ TEST(fence, refuses_whoever_is_older_than_somebody_who_came) {
   }
 }
 
-TEST(fence, names_both_tokens) {
+TEST(fence, the_error_names_both_tokens) {
   const Status refusal = pass(with(6), {Token(7), kNow + kWeek}, kNow).status();
   EXPECT_EQ(refusal.message(),
             "fenced off: the token 6 of the lock 'report' is older than 7, which a later holder "
             "has already used");
 }
 
-TEST(fence, names_a_lock_and_a_token) {
+TEST(fence, must_name_a_lock_and_a_token) {
   const std::string longest(limits::kLockNameBytesMax, 'x');
   const std::string longer = longest + "x";
   EXPECT_TRUE(check(Fence{{}, longest, Token(1)}).ok());
@@ -68,7 +68,7 @@ TEST(fence, names_a_lock_and_a_token) {
   EXPECT_FALSE((Fence{{}, "x", {}}).none());
 }
 
-TEST(fence, survives_its_bytes_and_a_cut_is_seen) {
+TEST(fence, round_trips_and_truncation_is_detected) {
   const Fence fence{DomainId(300), "report", Token(1u << 20)};
   std::string bytes;
   write_value(fence, bytes);
@@ -87,7 +87,7 @@ TEST(fence, survives_its_bytes_and_a_cut_is_seen) {
   EXPECT_FALSE(parse_mark(record + "x", parsed));
 }
 
-TEST(fence, the_same_name_in_two_domains_has_two_marks) {
+TEST(fence, the_same_lock_name_in_two_domains_is_fenced_separately) {
   EXPECT_NE(mark_name({DomainId(1), "x", Token(1)}), mark_name({DomainId(2), "x", Token(1)}));
   EXPECT_EQ(mark_name({DomainId(1), "x", Token(1)}), mark_name({DomainId(1), "x", Token(2)}));
 }

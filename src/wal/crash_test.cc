@@ -43,7 +43,7 @@ struct Written : LogFixture {
 constexpr auto kOne = "1:one 2:two 3:three 4:four";
 constexpr auto kTwo = "1:uno 2:z*3000";
 
-TEST(wal_crash, a_write_torn_at_every_byte_is_cut_and_nothing_else_is) {
+TEST(wal_crash, a_write_torn_at_any_byte_is_truncated_and_earlier_writes_are_kept) {
   Written log;
   log.append(1, 5, {"five", "six"});
   log.append(2, 3, {"tres"});
@@ -73,7 +73,7 @@ TEST(wal_crash, a_write_torn_at_every_byte_is_cut_and_nothing_else_is) {
   EXPECT_GT(kept, 1u);
 }
 
-TEST(wal_crash, a_cut_batch_never_comes_back) {
+TEST(wal_crash, a_truncated_batch_never_reappears) {
   Written log;
   log.append(1, 5, {"five"});
   log.wal->flush([](Status) {});
@@ -161,7 +161,7 @@ TEST(wal_crash, a_flipped_bit_in_a_synced_batch_costs_at_most_one_entry) {
   }
 }
 
-TEST(wal_crash, a_destroyed_stretch_of_synced_bytes_is_reported_never_cut) {
+TEST(wal_crash, a_destroyed_range_of_synced_bytes_is_reported_and_never_truncated) {
   Written log;
   log.mark();
   const auto image = log.disk.image();
@@ -209,7 +209,7 @@ TEST(wal_crash, a_segment_cut_at_every_byte_loses_nothing_silently) {
   }
 }
 
-TEST(wal_crash, a_file_shorter_than_it_was_made_makes_every_tail_suspect) {
+TEST(wal_crash, a_segment_shorter_than_its_allocated_size_makes_every_log_tail_suspect) {
   LogFixture log;
   log.loop.advance(Duration::seconds(1));  // lets the log create spare segments
   log.restart(Crash::kKeep);
@@ -280,7 +280,7 @@ TEST(wal_crash, a_truncated_deleted_or_zeroed_newest_segment_makes_every_tail_su
   }
 }
 
-TEST(wal_crash, suspicion_ends_only_when_the_owner_vouches) {
+TEST(wal_crash, a_log_tail_stays_suspect_until_the_caller_clears_the_flag) {
   Written log;
   log.mark();
   const auto spans = batches_of(log.disk, log.path);
@@ -383,7 +383,7 @@ TEST(wal_crash, an_entry_of_another_term_in_a_hole_replaces_what_follows) {
   EXPECT_EQ(log.contents(1), "1:one 2:two 3:THREE");
 }
 
-TEST(wal_crash, rot_found_by_a_read_becomes_a_hole_that_lasts) {
+TEST(wal_crash, bit_rot_found_by_a_read_becomes_a_persistent_hole) {
   Written log;
   const std::string& bytes = log.disk.node(log.path).bytes;
   log.disk.flip(log.path, bytes.find("three"), 1);
@@ -392,7 +392,7 @@ TEST(wal_crash, rot_found_by_a_read_becomes_a_hole_that_lasts) {
   EXPECT_EQ(log.contents(2), kTwo);
 }
 
-TEST(wal_crash, a_hole_outlives_the_segment_that_shows_it) {
+TEST(wal_crash, a_hole_is_remembered_after_its_segment_is_deleted) {
   LogFixture log;
   log.options.segment_bytes = 4096;
   log.options.rewrite_after_segments = 2;
@@ -421,7 +421,7 @@ TEST(wal_crash, a_hole_outlives_the_segment_that_shows_it) {
   EXPECT_EQ(log.group(2)->holes.size(), 2u);
 }
 
-TEST(wal_crash, every_failing_operation_keeps_what_was_acknowledged) {
+TEST(wal_crash, acknowledged_entries_survive_a_failure_of_any_disk_operation) {
   for (const bool for_good : {false, true}) {
     for (uint64_t operation = 1; operation < 120; ++operation) {
       LogFixture log;
@@ -495,7 +495,7 @@ TEST(wal_crash, an_unreadable_sector_is_a_hole_not_a_failure) {
   EXPECT_EQ(log.contents(2), std::string(kTwo) + " 3:?");
 }
 
-TEST(wal_crash, an_unreadable_sector_that_no_other_node_has_is_lost_for_nobody) {
+TEST(wal_crash, an_unreadable_sector_of_an_unreplicated_group_fails_the_open_and_loses_nothing) {
   Written log;
   log.mark();
   log.append(2, 3, {std::string(20'000, 'q')});
@@ -530,7 +530,7 @@ TEST(wal_crash, a_log_of_which_nothing_can_be_read_is_refused) {
   EXPECT_EQ(log.opened.code(), Code::kCorrupted);
 }
 
-TEST(wal_crash, a_missing_segment_is_noticed) {
+TEST(wal_crash, a_missing_segment_is_detected) {
   LogFixture log;
   log.options.segment_bytes = 4096;
   log.restart();

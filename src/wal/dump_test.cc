@@ -52,7 +52,7 @@ TEST(wal_dump, shows_one_group_alone) {
   EXPECT_NE(dump->text.find("group=2"), std::string::npos);
 }
 
-TEST(wal_dump, says_what_is_damaged_wherever_a_bit_flips) {
+TEST(wal_dump, reports_the_damage_wherever_a_bit_flips) {
   SegmentBytes segment;
   segment.number = 1;
   segment.bytes = read_file(kGolden + "/" + segment_name(1));
@@ -71,7 +71,7 @@ TEST(wal_dump, says_what_is_damaged_wherever_a_bit_flips) {
   }
 }
 
-TEST(wal_dump, takes_any_bytes) {
+TEST(wal_dump, arbitrary_bytes_are_handled_safely) {
   SegmentBytes segment;
   segment.number = 1;
   const std::string golden = read_file(kGolden + "/" + segment_name(1));

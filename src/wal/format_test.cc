@@ -81,7 +81,7 @@ Item some_item(Prng& prng, ItemKind kind) {
 constexpr ItemKind kKinds[] = {ItemKind::kAppend, ItemKind::kPut,     ItemKind::kState,
                                ItemKind::kBounds, ItemKind::kMissing, ItemKind::kRemove};
 
-TEST(wal_format, a_header_comes_back_and_no_altered_one_does) {
+TEST(wal_format, a_header_round_trips_and_any_altered_header_is_refused) {
   const BatchHeader header = some_header();
   for (const HeaderSide side : {HeaderSide::kHead, HeaderSide::kTail}) {
     const std::string bytes = encode_header(header, side);
@@ -100,7 +100,7 @@ TEST(wal_format, a_header_comes_back_and_no_altered_one_does) {
   }
 }
 
-TEST(wal_format, items_of_every_kind_come_back) {
+TEST(wal_format, items_of_every_kind_round_trip) {
   Prng prng(testing::seed(1));
   Item read;
   for (int i = 0; i < 600; ++i) {
@@ -113,7 +113,7 @@ TEST(wal_format, items_of_every_kind_come_back) {
   }
 }
 
-TEST(wal_format, no_altered_item_is_taken) {
+TEST(wal_format, any_altered_item_is_refused) {
   Prng prng(testing::seed(2));
   Item read;
   for (const ItemKind kind : kKinds) {
@@ -131,7 +131,7 @@ TEST(wal_format, no_altered_item_is_taken) {
   }
 }
 
-TEST(wal_format, any_bytes_are_survived) {
+TEST(wal_format, arbitrary_bytes_are_handled_safely) {
   Prng prng(testing::seed(3));
   Item read;
   for (int i = 0; i < 20'000; ++i) {
@@ -146,7 +146,7 @@ TEST(wal_format, any_bytes_are_survived) {
   }
 }
 
-TEST(wal_format, one_flipped_bit_is_told_from_a_torn_write) {
+TEST(wal_format, one_flipped_bit_is_distinguished_from_a_torn_write) {
   std::string bytes(5000, 'x');
   const uint32_t crc = crc32c(bytes);
   EXPECT_FALSE(one_bit_off(bytes, crc));
@@ -190,7 +190,7 @@ void write_story(LogFixture& log) {
   EXPECT_TRUE(log.flush().ok());
 }
 
-TEST(wal_format, the_bytes_of_version_1_are_what_they_were) {
+TEST(wal_format, the_encoding_of_version_1_is_stable) {
   LogFixture log;
   write_story(log);
   const std::string bytes = log.disk.node("wal/" + segment_name(1)).bytes;
@@ -219,7 +219,7 @@ TEST(wal_format, the_golden_logs_are_read) {
   }
 }
 
-TEST(wal_format, the_bytes_of_a_snapshot_are_what_they_were) {
+TEST(wal_format, the_encoding_of_a_snapshot_is_stable) {
   SnapshotInfo info{GroupId(1), Index(10), Term(2), "config", 0};
   std::string bytes = encode_snapshot_head(info);
   const std::string body = "the state of a machine";

@@ -30,7 +30,7 @@ struct Freed : LogFixture {
   std::string oldest() const { return disk.image().lower_bound("wal/segment-")->first; }
 };
 
-TEST(wal_crash, what_the_log_began_with_is_missed_when_it_cannot_be_read) {
+TEST(wal_crash, damage_at_the_start_of_the_oldest_segment_is_detected) {
   bool hit = false;
   for (size_t sectors = 1; sectors <= 8; ++sectors) {
     SCOPED_TRACE(sectors);
@@ -94,7 +94,7 @@ struct MovedForward : Freed {
   std::map<std::string, std::string> image;
 };
 
-TEST(wal_crash, no_lost_batch_makes_a_committed_entry_one_of_another_term) {
+TEST(wal_crash, a_lost_batch_never_changes_the_term_of_a_committed_entry) {
   size_t lost = 0;
   for (uint64_t steps = 1; steps <= 30; ++steps) {
     MovedForward log(steps);
@@ -111,7 +111,7 @@ TEST(wal_crash, no_lost_batch_makes_a_committed_entry_one_of_another_term) {
   EXPECT_GT(lost, 0u) << "the damage never reached the group";
 }
 
-TEST(wal_crash, the_oldest_segment_is_noticed_when_it_is_missing) {
+TEST(wal_crash, a_missing_oldest_segment_is_detected) {
   Freed log;
   auto image = log.disk.image();
   image.erase(log.oldest());
@@ -122,7 +122,7 @@ TEST(wal_crash, the_oldest_segment_is_noticed_when_it_is_missing) {
   EXPECT_NE(log.notes.find("cannot be read"), std::string::npos) << log.notes;
 }
 
-TEST(wal_crash, a_log_that_gave_up_segments_is_read_without_a_doubt) {
+TEST(wal_crash, a_log_that_has_freed_segments_reopens_without_reported_damage) {
   Freed log;
   log.open();
   ASSERT_TRUE(log.opened.ok());

@@ -102,7 +102,7 @@ TEST(group_log, agrees_with_a_map_over_random_steps) {
   }
 }
 
-TEST(group_log, bytes_are_those_of_the_runs_that_are_left) {
+TEST(group_log, the_byte_count_covers_only_the_remaining_entry_ranges) {
   GroupLog log(GroupId(1));
   log.append(Index(1), Index(10), {Index(1), 1, 0, 1000});
   log.append(Index(11), Index(20), {Index(11), 2, 0, 500});

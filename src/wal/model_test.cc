@@ -229,7 +229,7 @@ class ModelRun {
 
 class WalModel : public ::testing::TestWithParam<SyncPolicy> {};
 
-TEST_P(WalModel, holds_over_seeds) {
+TEST_P(WalModel, the_wal_matches_the_model_for_random_seeds) {
   for (uint64_t seed = 1; seed <= 150; ++seed) {
     SCOPED_TRACE("seed " + std::to_string(seed));
     ModelRun run(seed, GetParam());

@@ -98,7 +98,7 @@ TEST(snapshot_store, a_finished_snapshot_is_there_after_a_crash) {
 }
 
 // A large sync would delay the log's syncs, which clients wait for.
-TEST(snapshot_store, little_of_what_is_taken_is_left_for_one_sync) {
+TEST(snapshot_store, unsynced_bytes_stay_bounded_while_a_snapshot_is_written) {
   constexpr size_t kUnsyncedMax = 1024 * 1024;
   Fixture test;
   const std::string body = body_of(5 * kUnsyncedMax);
@@ -129,7 +129,7 @@ TEST(snapshot_store, pieces_are_read_from_any_offset) {
   }
 }
 
-TEST(snapshot_store, what_was_not_finished_leaves_nothing_behind) {
+TEST(snapshot_store, an_unfinished_snapshot_leaves_no_file_behind) {
   Fixture test;
   {
     auto writer = test.store->create(Fixture::info());
@@ -150,7 +150,7 @@ TEST(snapshot_store, what_was_not_finished_leaves_nothing_behind) {
 }
 
 // Wherever the crash happens, a snapshot that was listed before it must survive.
-TEST(snapshot_store, a_taken_snapshot_counts_only_once_its_bytes_and_its_name_are_durable) {
+TEST(snapshot_store, a_local_snapshot_counts_only_once_its_bytes_and_its_name_are_durable) {
   const std::string body = body_of(100'000);
   for (int steps = 0; steps < 8; ++steps) {
     for (const Crash crash : {Crash::kLose, Crash::kTear, Crash::kKeep}) {
@@ -173,7 +173,7 @@ TEST(snapshot_store, a_taken_snapshot_counts_only_once_its_bytes_and_its_name_ar
   }
 }
 
-TEST(snapshot_store, what_is_given_up_while_it_gets_its_name_goes_with_it) {
+TEST(snapshot_store, a_snapshot_that_is_abandoned_during_its_rename_is_deleted) {
   for (const bool received : {false, true}) {
     Fixture test;
     ASSERT_TRUE(!received || test.receive(Fixture::info(), 0, "taken").ok());
@@ -222,7 +222,7 @@ TEST(snapshot_store, a_file_cut_anywhere_is_found_at_open) {
   }
 }
 
-TEST(snapshot_store, damage_found_while_reading_is_not_offered_again) {
+TEST(snapshot_store, a_snapshot_found_damaged_while_reading_is_not_offered_again) {
   Fixture test;
   ASSERT_TRUE(test.write(Fixture::info(5), "old").ok());
   ASSERT_TRUE(test.write(Fixture::info(10), body_of(200'000)).ok());
@@ -234,7 +234,7 @@ TEST(snapshot_store, damage_found_while_reading_is_not_offered_again) {
   EXPECT_EQ(test.store->list()[0].index, Index(5)) << "the one before is offered";
 }
 
-TEST(snapshot_store, a_newer_damaged_snapshot_gives_way_to_an_older_good_one) {
+TEST(snapshot_store, an_older_good_snapshot_is_used_if_the_newer_one_is_damaged) {
   Fixture test;
   ASSERT_TRUE(test.write(Fixture::info(5), "old").ok());
   ASSERT_TRUE(test.write(Fixture::info(10), body_of(1000)).ok());
@@ -243,7 +243,7 @@ TEST(snapshot_store, a_newer_damaged_snapshot_gives_way_to_an_older_good_one) {
   EXPECT_EQ(test.read_all(), "old");
 }
 
-TEST(snapshot_store, what_the_disk_cannot_read_now_is_neither_damaged_nor_removed) {
+TEST(snapshot_store, a_temporarily_unreadable_snapshot_is_neither_marked_damaged_nor_removed) {
   Fixture test;
   ASSERT_TRUE(test.write(Fixture::info(5), "old").ok());
   const std::string body = body_of(200'000);
@@ -277,7 +277,7 @@ TEST(snapshot_store, a_read_that_fails_once_costs_no_snapshot) {
 }
 
 // A group without its snapshot would be treated as damaged, and its log would be deleted.
-TEST(snapshot_store, a_process_without_descriptors_does_not_start_without_its_snapshots) {
+TEST(snapshot_store, running_out_of_file_descriptors_fails_the_open_instead_of_hiding_snapshots) {
   Fixture test;
   ASSERT_TRUE(test.write(Fixture::info(), "body").ok());
   test.disk.failure = Code::kResourceExhausted;
@@ -291,7 +291,7 @@ TEST(snapshot_store, a_process_without_descriptors_does_not_start_without_its_sn
   EXPECT_EQ(test.read_all(), "body");
 }
 
-TEST(snapshot_store, a_transfer_goes_on_after_a_crash_where_it_had_got_to) {
+TEST(snapshot_store, a_transfer_resumes_at_its_last_offset_after_a_crash) {
   Fixture test;
   const std::string body = body_of(1'000'000);
   SnapshotInfo info = Fixture::info();
@@ -333,7 +333,7 @@ TEST(snapshot_store, a_received_snapshot_counts_only_once_its_bytes_and_its_name
   }
 }
 
-TEST(snapshot_store, what_is_received_for_a_group_that_goes_leaves_nothing_behind) {
+TEST(snapshot_store, removing_a_group_deletes_its_partly_received_snapshot) {
   for (int steps = 0; steps < 8; ++steps) {
     Fixture test;
     ASSERT_TRUE(test.receive(Fixture::info(), 0, body_of(100'000)).ok());
@@ -359,7 +359,7 @@ TEST(snapshot_store, an_incomplete_transfer_cannot_be_finished) {
 }
 
 // Two replicas may split the same state into different pieces, and a leader may fail mid-transfer.
-TEST(snapshot_store, halves_of_two_snapshots_of_one_entry_are_not_taken_for_one) {
+TEST(snapshot_store, halves_of_two_different_snapshots_at_the_same_index_are_not_combined) {
   Fixture test;
   const std::string body = body_of(100'000);
   const std::string other(body.size(), 'x');
@@ -377,7 +377,7 @@ TEST(snapshot_store, halves_of_two_snapshots_of_one_entry_are_not_taken_for_one)
   EXPECT_EQ((*test.store->newest(GroupId(1)))->info().crc, info.crc);
 }
 
-TEST(snapshot_store, a_piece_at_the_start_starts_over) {
+TEST(snapshot_store, a_chunk_at_offset_zero_restarts_the_transfer) {
   Fixture test;
   ASSERT_TRUE(test.receive(Fixture::info(9), 0, body_of(100'000)).ok());
   ASSERT_TRUE(test.receive(Fixture::info(10), 0, "ab").ok());
@@ -404,7 +404,7 @@ TEST(snapshot_store, every_failing_operation_leaves_the_old_snapshot_or_the_new)
   }
 }
 
-TEST(snapshot_store, unsynced_parts_of_a_transfer_are_found_out_after_a_crash) {
+TEST(snapshot_store, unsynced_parts_of_a_transfer_are_detected_after_a_crash) {
   const std::string body = body_of(600'000);
   for (uint64_t seed = 1; seed <= 50; ++seed) {
     Fixture test;
@@ -421,7 +421,7 @@ TEST(snapshot_store, unsynced_parts_of_a_transfer_are_found_out_after_a_crash) {
   }
 }
 
-TEST(snapshot_store, prune_keeps_the_newest_and_what_is_being_read) {
+TEST(snapshot_store, prune_keeps_the_newest_snapshot_and_any_that_is_being_read) {
   Fixture test;
   ASSERT_TRUE(test.write(Fixture::info(5), "five").ok());
   auto reader = test.store->newest(GroupId(1));

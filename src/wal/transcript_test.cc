@@ -167,7 +167,7 @@ const WalScript::Verb WalScript::kVerbs[15] = {
     {"lose", &WalScript::lose},     {"read", &WalScript::read},   {"open", &WalScript::open},
 };
 
-TEST(wal, transcripts) {
+TEST(wal, behaviour_matches_the_transcripts) {
   testing::check_transcripts(QUORATE_TESTDATA, [] { return std::make_unique<WalScript>(); });
 }
 

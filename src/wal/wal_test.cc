@@ -9,7 +9,7 @@
 namespace quorate::wal {
 namespace {
 
-TEST(wal, what_was_flushed_is_there_after_a_restart) {
+TEST(wal, flushed_entries_survive_a_restart) {
   LogFixture log;
   log.append(1, 1, {"a", "b", "c"});
   log.state(1, {Term(3), NodeId(2), Index(1)});
@@ -52,7 +52,7 @@ TEST(wal, a_sector_that_cannot_be_read_costs_only_the_entries_in_it) {
   EXPECT_EQ(log.contents(1), "1:a*3000 2:? 3:? 4:d*3000");
 }
 
-TEST(wal, an_entry_that_no_other_node_has_is_not_lost_while_the_disk_refuses_it) {
+TEST(wal, an_unreplicated_entry_is_not_dropped_while_the_disk_cannot_read_it) {
   LogFixture log;
   log.options.is_alone = [](GroupId, const RecoveredGroup*) { return true; };
   log.append(1, 1, {"a", std::string(10'000, 'b')});
@@ -69,7 +69,7 @@ TEST(wal, an_entry_that_no_other_node_has_is_not_lost_while_the_disk_refuses_it)
 }
 
 // The entry's segment is kept until a snapshot covers it, and the owner is asked for a snapshot.
-TEST(wal, an_entry_that_cannot_be_moved_forward_and_no_other_node_has_waits_for_a_snapshot) {
+TEST(wal, an_unreplicated_entry_that_cannot_be_relocated_is_kept_until_a_snapshot) {
   LogFixture log;
   log.options.segment_bytes = 4096;
   log.options.rewrite_after_segments = 4;
@@ -101,7 +101,7 @@ TEST(wal, an_entry_that_cannot_be_moved_forward_and_no_other_node_has_waits_for_
   EXPECT_LT(log.wal->stats().segments, 10u);
 }
 
-TEST(wal, read_answers_from_what_is_not_flushed_yet) {
+TEST(wal, a_read_returns_entries_that_are_not_flushed_yet) {
   LogFixture log;
   log.append(1, 1, {"a", std::string(10'000, 'x')});
   EXPECT_EQ(log.contents(1), "1:a 2:x*10000");
@@ -113,7 +113,7 @@ TEST(wal, read_answers_from_what_is_not_flushed_yet) {
   EXPECT_EQ(log.contents(1), "1:a 2:x*10000 3:c");
 }
 
-TEST(wal, an_append_below_the_end_replaces_what_follows) {
+TEST(wal, an_append_below_the_last_index_replaces_the_following_entries) {
   LogFixture log;
   log.append(1, 1, {"a", "b", "c", "d"}, 1);
   ASSERT_TRUE(log.flush().ok());
@@ -179,7 +179,7 @@ TEST(wal, reads_stop_at_the_byte_limit_but_give_one_entry_at_least) {
   EXPECT_EQ(log.wal->read(GroupId(1), Index(2), Index(3), 300)->size(), 2u);
 }
 
-TEST(wal, a_read_from_a_slow_disk_gives_soon_what_it_has) {
+TEST(wal, a_read_from_a_slow_disk_returns_early_with_fewer_entries) {
   LogFixture log;
   for (uint64_t i = 1; i <= 20; ++i) {
     log.append(1, i, {"word"});
@@ -193,7 +193,7 @@ TEST(wal, a_read_from_a_slow_disk_gives_soon_what_it_has) {
   EXPECT_EQ(log.wal->read(GroupId(1), Index(1), Index(20), 1 << 20)->size(), 20u);
 }
 
-TEST(wal, records_of_kept_kinds_come_back_whole) {
+TEST(wal, recovery_returns_the_payloads_of_the_configured_entry_kinds) {
   LogFixture log;
   log.options.kinds_kept = {2};
   log.restart();
@@ -221,7 +221,7 @@ TEST(wal, flushes_that_overlap_share_a_sync_and_complete_in_order) {
   EXPECT_EQ(log.disk.syncs() - syncs, 2u);
 }
 
-TEST(wal, a_flush_of_nothing_is_answered_from_the_loop) {
+TEST(wal, an_empty_flush_completes_asynchronously) {
   LogFixture log;
   bool done = false;
   log.wal->flush([&](Status status) { done = status.ok(); });
@@ -254,7 +254,7 @@ TEST(wal, segments_are_freed_and_recycled_once_compacted) {
       << "the newest state of an idle group outlives its segment";
 }
 
-TEST(wal, a_log_that_is_needed_whole_is_not_rewritten_over_and_over) {
+TEST(wal, a_log_whose_entries_are_all_live_is_not_rewritten_repeatedly) {
   LogFixture log;
   log.options.segment_bytes = 16 * 1024;
   log.options.rewrite_after_segments = 3;
@@ -267,7 +267,7 @@ TEST(wal, a_log_that_is_needed_whole_is_not_rewritten_over_and_over) {
   EXPECT_LT(log.wal->stats().rewritten_bytes, kEntries * 1000 / 4);
 }
 
-TEST(wal, a_group_that_lags_is_rewritten_forward) {
+TEST(wal, the_entries_of_a_lagging_group_are_relocated_to_a_newer_segment) {
   LogFixture log;
   log.options.segment_bytes = 4096;
   log.options.rewrite_after_segments = 3;
@@ -336,7 +336,7 @@ size_t segments_of(FaultyDisk& disk) {
   return count;
 }
 
-TEST(wal, starts_that_fail_leave_nothing_behind_that_the_next_one_minds) {
+TEST(wal, a_failed_open_does_not_affect_the_next_open) {
   LogFixture log;
   log.append(1, 1, {"a"});
   ASSERT_TRUE(log.flush().ok());
@@ -409,7 +409,7 @@ size_t count(LogFixture& log, const std::string& part) {
   return found;
 }
 
-TEST(wal, a_busy_log_has_a_spare_written_in_step_with_it_when_it_took_the_last) {
+TEST(wal, a_busy_log_prepares_its_next_spare_segment_at_the_pace_of_its_writes) {
   LogFixture log;
   log.options.segment_bytes = 4 * 1024 * 1024;
   log.restart();
@@ -440,7 +440,7 @@ TEST(wal, a_busy_log_has_a_spare_written_in_step_with_it_when_it_took_the_last) 
 }
 
 // When many groups take snapshots at the same time, the log shrinks suddenly.
-TEST(wal, a_log_that_grows_long_and_short_in_turns_keeps_its_files) {
+TEST(wal, a_log_that_alternately_grows_and_shrinks_reuses_its_files) {
   LogFixture log;
   log.options.segment_bytes = 1024 * 1024;
   log.restart();
@@ -484,7 +484,7 @@ TEST(wal, a_log_that_grows_long_and_short_in_turns_keeps_its_files) {
   EXPECT_EQ(count(log, "/spare-"), log.options.spare_segments) << "a full disk gets them back";
 }
 
-TEST(wal, the_weaker_policies_sync_as_often_as_they_say) {
+TEST(wal, the_weaker_sync_policies_sync_as_often_as_configured) {
   for (const SyncPolicy policy : {SyncPolicy::kInterval, SyncPolicy::kNever}) {
     LogFixture log;
     log.options.sync = policy;
@@ -505,7 +505,7 @@ TEST(wal, the_weaker_policies_sync_as_often_as_they_say) {
   }
 }
 
-TEST(wal, bytes_of_is_what_the_entries_cost) {
+TEST(wal, the_reported_size_of_a_group_matches_its_entries) {
   LogFixture log;
   EXPECT_EQ(log.wal->bytes_of(GroupId(1)), 0u);
   log.append(1, 1, {std::string(1000, 'a')});

@@ -458,7 +458,7 @@ void run_attacks(uint64_t divisor) {
             << " of its time limit; the longest time without a yield was " << blocked_max << " s\n";
 }
 
-TEST(attacks, every_row_has_an_example_that_succeeds) {
+TEST(attacks, every_command_has_an_example_that_succeeds) {
   const std::set<std::string> failing = {"script kill", "function kill", "function load",
                                          "function restore", "_library library"};
   std::set<const redis::Command*> rows;
@@ -480,7 +480,7 @@ TEST(attacks, every_row_has_an_example_that_succeeds) {
 }
 
 // A command that is always allowed at the memory limit must not store a long argument.
-TEST(attacks, every_row_that_can_add_data_says_so) {
+TEST(attacks, every_command_that_can_add_data_is_flagged_in_the_command_table) {
   const std::string name(4'000, 'n');
   Victim victim({300, 8});
   for (size_t example = 0; example < examples().size(); ++example) {
@@ -499,12 +499,12 @@ TEST(attacks, every_row_that_can_add_data_says_so) {
 }
 
 // The soak sets QUORATE_ALL_ATTACKS; the gate runs a sample.
-TEST(attacks, stay_within_the_limits_of_time_and_memory) {
+TEST(attacks, hostile_commands_stay_within_the_limits_of_time_and_memory) {
   run_attacks(std::getenv("QUORATE_ALL_ATTACKS") != nullptr ? 1 : 250);
 }
 
 // Scripts are left out, because a timer stops them.
-TEST(attacks, on_a_million_elements_end_in_the_promised_time) {
+TEST(attacks, commands_on_a_million_elements_finish_in_the_documented_time) {
   if (std::getenv("QUORATE_ALL_ATTACKS") == nullptr || !kIsMeasured) {
     GTEST_SKIP() << "only the soak runs this test, in a release build";
   }

@@ -37,7 +37,7 @@ decltype(Target::run) target_named(std::string_view name) {
   return nullptr;
 }
 
-TEST(replay, what_was_found_does_not_come_back) {
+TEST(replay, inputs_that_the_fuzzer_once_found_no_longer_fail) {
   std::ifstream file(testing::in_tree(QUORATE_TESTDATA "/found.txt"));
   ASSERT_TRUE(file.is_open());
   std::string bytes;
@@ -58,7 +58,7 @@ TEST(replay, what_was_found_does_not_come_back) {
   }
 }
 
-TEST(replay, each_target_takes_random_bytes) {
+TEST(replay, each_fuzz_target_handles_random_bytes) {
   Prng prng(testing::seed(1));
   for (const Target& target : all_targets()) {
     for (int round = 0; round < 20; ++round) {

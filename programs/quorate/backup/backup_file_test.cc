@@ -46,7 +46,7 @@ class BackupFile : public ::testing::Test {
                                       {BlockKind::kSnapshot, 1, 3, 3, "def"}};
 };
 
-TEST_F(BackupFile, every_changed_byte_and_every_other_length_is_refused) {
+TEST_F(BackupFile, a_file_with_any_changed_byte_or_a_wrong_length_is_refused) {
   std::string bytes = backup_with(blocks_);
   ASSERT_TRUE(is_accepted(bytes));
   EXPECT_FALSE(is_accepted(bytes + bytes));

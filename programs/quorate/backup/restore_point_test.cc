@@ -8,7 +8,7 @@
 namespace quorate::cli {
 namespace {
 
-TEST(point, a_time_or_a_revision) {
+TEST(restore_point, is_parsed_from_a_time_or_a_revision) {
   struct Row {
     const char* text;
     std::optional<uint64_t> at_ms;
@@ -36,7 +36,7 @@ TEST(point, a_time_or_a_revision) {
   }
 }
 
-TEST(point, anything_else_is_refused) {
+TEST(restore_point, invalid_text_is_refused) {
   for (const char* const text : {"",
                                  "now",
                                  "@",
@@ -65,7 +65,7 @@ TEST(point, anything_else_is_refused) {
   }
 }
 
-TEST(point, a_time_is_shown_as_it_is_read) {
+TEST(restore_point, a_time_is_printed_in_the_format_that_is_parsed) {
   for (const uint64_t at_ms : {uint64_t{0}, uint64_t{1'769'853'600'250}, uint64_t{951'827'696'789},
                                uint64_t{4'102'444'799'999}}) {
     EXPECT_EQ(parse_restore_point(time_text(at_ms))->at_ms, at_ms) << time_text(at_ms);

@@ -63,7 +63,7 @@ TEST(pattern, matches_as_cmake_does) {
   }
 }
 
-TEST(pattern, a_wrong_expression_says_what_is_wrong) {
+TEST(pattern, the_error_for_an_invalid_expression_gives_the_reason) {
   const std::pair<const char*, const char*> rows[] = {
       {"(a", "a '(' has no ')'"},
       {"a)", "a ')' has no '('"},

@@ -10,7 +10,7 @@
 namespace quorate::runner {
 namespace {
 
-TEST(words, durations_are_as_exact_as_people_want) {
+TEST(formatting, durations_are_rounded_for_readability) {
   const std::pair<int64_t, const char*> rows[] = {
       {0, "0.00 s"},           {7, "0.01 s"},
       {94, "0.09 s"},          {96, "0.1 s"},
@@ -27,7 +27,7 @@ TEST(words, durations_are_as_exact_as_people_want) {
   EXPECT_EQ(in_words(1, "test") + in_words(999, "test"), "1 test999 tests");
 }
 
-TEST(words, names_are_cut_by_characters) {
+TEST(formatting, names_are_truncated_at_character_boundaries) {
   EXPECT_EQ(without_begin("añbcd", 4), "…bcd");
   EXPECT_EQ(without_begin("abcd", 4), "abcd");
   EXPECT_EQ(without_end("añbcd", 3), "añ…");
@@ -66,7 +66,7 @@ struct Story {
 
 TerminalInfo terminal(size_t width) { return {true, false, width, 24}; }
 
-TEST(screen, shows_the_bar_and_what_runs) {
+TEST(screen, shows_the_progress_bar_and_the_running_tests) {
   Story story;
   story.add("tests/a_long_name_of_a_test", 6'000);
   story.add("b", 2'000);
@@ -85,7 +85,7 @@ TEST(screen, shows_the_bar_and_what_runs) {
             "━━━━━━━────────  1/2  2.0 s left");
 }
 
-TEST(screen, a_failure_tells_its_reason_and_the_next_command) {
+TEST(screen, a_failure_shows_its_reason_and_suggests_the_next_command) {
   Story story;
   story.add("a", 0);
   const Instant began = story.now;

@@ -128,7 +128,7 @@ TEST(run, a_process_that_ends_with_zero_without_a_result_has_failed) {
   EXPECT_EQ(verdicts(run), "a passed, b crashed, c passed");
 }
 
-TEST(run, a_killed_test_gets_a_second_chance) {
+TEST(run, a_killed_test_is_retried_once) {
   runner::Run run({1, 0, 0, {}}, {});
   add_program(run, kNames, false);
   Player machine(run);
@@ -160,7 +160,7 @@ TEST(run, a_program_that_fails_after_its_tests_have_passed_is_not_green) {
   EXPECT_EQ(verdicts(run), "a failed");
 }
 
-TEST(run, retries_tell_flaky_from_failed_and_run_alone) {
+TEST(run, retries_run_in_isolation_and_distinguish_flaky_from_failed_tests) {
   runner::Run run({1, 2, 0, {}}, {});
   add_program(run, kNames, false);
   Player machine(run);
@@ -190,7 +190,7 @@ TEST(run, fail_fast_starts_nothing_more) {
   EXPECT_FALSE(run.is_complete());
 }
 
-TEST(run, a_failed_setup_fails_what_needs_it) {
+TEST(run, a_failed_setup_fails_the_tests_that_depend_on_it) {
   runner::Run run({1, 0, 0, {}}, {});
   std::vector<runner::Test> tests(4);
   tests[0].refusal = "not built";

@@ -23,7 +23,7 @@ std::vector<std::vector<TestId>> take_all(Schedule& schedule) {
 
 using Processes = std::vector<std::vector<TestId>>;
 
-TEST(schedule, the_longest_goes_first_and_the_unknown_before_it) {
+TEST(schedule, items_of_unknown_duration_start_first_and_then_the_longest) {
   Schedule schedule(4, {});
   for (const int64_t millis : {10, 30, 0, 20}) {
     schedule.add(lasting(millis));
@@ -31,7 +31,7 @@ TEST(schedule, the_longest_goes_first_and_the_unknown_before_it) {
   EXPECT_EQ(take_all(schedule), (Processes{{2}, {1}, {3}, {0}}));
 }
 
-TEST(schedule, no_more_runs_than_there_are_slots) {
+TEST(schedule, no_more_items_run_at_once_than_there_are_slots) {
   Schedule schedule(3, {});
   runner::Test wide = lasting(30);
   wide.slots = 2;
@@ -68,7 +68,7 @@ TEST(schedule, a_serial_item_runs_by_itself) {
   EXPECT_EQ(take_all(schedule), (Processes{{3}}));
 }
 
-TEST(schedule, a_lock_is_held_by_one_at_a_time) {
+TEST(schedule, items_that_need_the_same_lock_never_run_together) {
   Schedule schedule(4, {});
   runner::Test first = lasting(30);
   first.locks = {"port", "db"};
@@ -83,7 +83,7 @@ TEST(schedule, a_lock_is_held_by_one_at_a_time) {
   EXPECT_EQ(take_all(schedule), (Processes{{1}}));
 }
 
-TEST(schedule, a_failure_blocks_only_what_needs_success) {
+TEST(schedule, a_failure_blocks_only_the_dependents_that_require_success) {
   Schedule schedule(4, {});
   runner::Test after = lasting(1);
   after.after = {0};
@@ -104,7 +104,7 @@ TEST(schedule, a_failure_blocks_only_what_needs_success) {
   EXPECT_EQ(schedule.waiting(), 0U);
 }
 
-TEST(schedule, a_cycle_is_found) {
+TEST(schedule, a_dependency_cycle_is_detected) {
   Schedule schedule(1, {});
   runner::Test first = lasting(1);
   first.after = {1};
@@ -115,7 +115,7 @@ TEST(schedule, a_cycle_is_found) {
   EXPECT_TRUE(schedule.find_cycle().has_value());
 }
 
-TEST(schedule, short_neighbours_share_a_process) {
+TEST(schedule, adjacent_short_tests_share_a_process) {
   Schedule schedule(1, {});
   for (const int64_t millis : {900, 10, 10, 10, 10, 2'000}) {
     runner::Test each = lasting(millis);
@@ -131,7 +131,7 @@ TEST(schedule, short_neighbours_share_a_process) {
   EXPECT_EQ(schedule.next_process()->tests.front(), TestId{1});
 }
 
-TEST(schedule, a_whole_family_shares_one_process_however_long_it_takes) {
+TEST(schedule, an_indivisible_test_family_shares_one_process_however_long_it_takes) {
   Schedule schedule(1, {}, Families::kWhole);
   for (const int64_t millis : {900, 0, 2'000, 0, 10}) {
     runner::Test each = lasting(millis);
@@ -141,7 +141,7 @@ TEST(schedule, a_whole_family_shares_one_process_however_long_it_takes) {
   EXPECT_EQ(take_all(schedule), (Processes{{0, 1, 2, 3, 4}}));
 }
 
-TEST(schedule, resources_are_shared_out_and_given_back) {
+TEST(schedule, resources_are_allocated_and_released) {
   Resources resources;
   resources.add("gpus", "a", 4);
   resources.add("gpus", "b", 2);
@@ -190,7 +190,7 @@ std::string names(const std::vector<runner::Test>& tests) {
   return all;
 }
 
-TEST(select, brings_the_fixtures_of_what_was_chosen) {
+TEST(select, selecting_a_test_also_selects_its_fixtures) {
   const std::vector<runner::Test> chosen =
       select(project(), {false, false, true, false, false, true});
   EXPECT_EQ(names(chosen), "acdf");

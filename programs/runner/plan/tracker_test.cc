@@ -65,7 +65,7 @@ TEST(tracker, tests_of_a_batch_share_a_slot_and_follow_each_other) {
   EXPECT_EQ(tracker.expected_left(at(30)), Duration());
 }
 
-TEST(tracker, files_that_did_not_run_are_in_the_ledger_of_a_stopped_run) {
+TEST(tracker, a_stopped_run_records_the_files_that_did_not_run) {
   Tracker tracker;
   for (const char* file : {"a.py", "b.py", "c.py"}) {
     (void)tracker.add_task({}, {}, file);
@@ -87,7 +87,7 @@ TEST(tracker, files_that_did_not_run_are_in_the_ledger_of_a_stopped_run) {
   EXPECT_EQ(tracker.ledger().records().size(), 4U);
 }
 
-TEST(tracker, a_result_counts_once_however_often_it_is_told) {
+TEST(tracker, a_result_that_is_reported_repeatedly_counts_once) {
   Tracker tracker;
   (void)tracker.add_task({"a"}, {});
   tracker.record_progress({ended(1, "w", "7-1-50", Outcome::kPassed)}, at(0));
@@ -129,7 +129,7 @@ TEST(tracker, a_worker_is_lost_only_if_it_had_tests) {
   EXPECT_FALSE(tracker.workers()[0].is_lost) << "it came back";
 }
 
-TEST(tracker, a_worker_is_lost_though_its_test_runs_elsewhere_already) {
+TEST(tracker, a_worker_is_reported_as_lost_even_if_its_test_was_already_reassigned) {
   Tracker tracker;
   (void)tracker.add_task({"a"}, {});
   (void)tracker.add_task({"b"}, {});

@@ -47,7 +47,7 @@ Ending found(bool pass, bool fail, bool skip, int code = 0) {
   return made;
 }
 
-TEST(verdict, follows_the_order_of_ctest) {
+TEST(verdict, pass_and_fail_rules_have_the_same_precedence_as_in_ctest) {
   Ending late = ending(0);
   late.timed_out = true;
   const VerdictRow rows[] = {
@@ -76,7 +76,7 @@ TEST(verdict, follows_the_order_of_ctest) {
   }
 }
 
-TEST(environment, is_modified_after_it_was_set) {
+TEST(environment, modifications_are_applied_after_the_variables_are_set) {
   const Environment inherited = {{"PATH", "/bin"}, {"HOME", "/root"}, {"A", "old"}};
   Command command;
   command.environment = {"A=1", "LIST=x"};

@@ -93,13 +93,13 @@ const GivenRow kGivenRows[] = {
     {"after an upgrade", "a 1 r:x; a 2 x; a 1 r:x", kTwice},
 };
 
-TEST(given, table_of_tokens_that_are_new_entered_or_given_twice) {
+TEST(token_checker, tokens_are_classified_as_new_reentered_or_granted_twice) {
   for (const GivenRow& row : kGivenRows) {
     EXPECT_EQ(tell(row.story), row.kind) << row.name;
   }
 }
 
-TEST(given, what_an_owner_had_it_enters_with_a_new_token_for_the_rest) {
+TEST(token_checker, an_owner_reenters_its_held_locks_and_gets_a_new_token_for_the_rest) {
   const auto story = [](bool is_lost, bool is_taken) {
     Given given;
     lock::Acquire asked{.who = {lock::DomainId(2), "a"}, .items = {{.name = "x"}}};
@@ -121,7 +121,7 @@ TEST(given, what_an_owner_had_it_enters_with_a_new_token_for_the_rest) {
   EXPECT_FALSE(story(false, true));
 }
 
-TEST(given, groups_have_tokens_of_their_own) {
+TEST(token_checker, groups_have_tokens_of_their_own) {
   Given given;
   const lock::Acquire asked{.who = {lock::DomainId(1), "a"}, .items = {{.name = "x"}}};
   EXPECT_EQ(given.note(GroupId(1), asked, Token(1), Instant()), kNew);

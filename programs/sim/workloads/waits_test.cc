@@ -83,20 +83,20 @@ constexpr WaitsRow kWaitsRows[] = {
     {"its own permits are in its way", "1 s 2:x | 2:x", "x", "x"},
 };
 
-TEST(waits, tell_who_can_never_go_on) {
+TEST(wait_checker, finds_the_owners_that_are_blocked_forever) {
   for (const WaitsRow& row : kWaitsRows) {
     EXPECT_EQ(text_of(read(row.story).stuck()), row.stuck) << row.title;
     EXPECT_EQ(text_of(read(row.story).in_circles()), row.in_circles) << row.title;
   }
 }
 
-TEST(waits, tell_who_queues_for_what_is_free) {
+TEST(wait_checker, finds_the_owners_that_wait_for_a_free_lock) {
   EXPECT_TRUE(read("1 a x | y; 1 b r:x | r:y w").needless().empty());
   EXPECT_EQ(read("1 a | y").needless(), (std::set<Waits::Who>{{"y", 1}}));
   EXPECT_EQ(read("1 a r:x | r:y").needless(), (std::set<Waits::Who>{{"y", 1}}));
 }
 
-TEST(waits, count_one_that_was_refused_as_it_would_have_been) {
+TEST(wait_checker, a_refused_request_can_be_added_to_check_that_it_would_deadlock) {
   Waits waits = read("1 a x; 1 b y | x");
   EXPECT_TRUE(waits.stuck().empty());
   waits.ask({.who = {lock::DomainId(1), "y"}, .items = {{.name = "a"}}}, false);

@@ -72,7 +72,7 @@ TEST_F(disk, a_name_without_a_synced_directory_may_be_lost) {
   EXPECT_LT(lost, 90);
 }
 
-TEST_F(disk, a_durable_rename_is_kept_by_a_crash_once_it_is_answered) {
+TEST_F(disk, a_completed_durable_rename_survives_a_crash) {
   std::set<std::string> seen;
   for (int64_t micros = 0; micros < 1'000; micros += 20) {
     image.wipe();
@@ -136,7 +136,7 @@ TEST_F(disk, the_callbacks_of_a_destroyed_file_never_run) {
   run();
 }
 
-TEST_F(disk, a_failed_sync_leaves_its_writes_uncovered_for_ever) {
+TEST_F(disk, a_later_sync_does_not_make_the_writes_of_a_failed_sync_durable) {
   int lost = 0;
   for (int i = 0; i < 60; ++i) {
     image.wipe();
@@ -168,7 +168,7 @@ TEST_F(disk, a_full_disk_refuses_growth_and_takes_overwrites) {
   EXPECT_TRUE(make("b")->write_now(0, "0123456789").ok());
 }
 
-TEST_F(disk, an_armed_freeze_cuts_a_blocking_sequence_apart) {
+TEST_F(disk, a_scheduled_disk_freeze_fails_all_operations_from_the_chosen_one_on) {
   auto file = make("a");
   ASSERT_TRUE(files.sync_directory("").ok());
   ASSERT_TRUE(file->write_now(0, "old").ok());
@@ -185,7 +185,7 @@ TEST_F(disk, an_armed_freeze_cuts_a_blocking_sequence_apart) {
   EXPECT_EQ(read("a").size(), 3u);
 }
 
-TEST_F(disk, rot_flips_one_synced_bit) {
+TEST_F(disk, bit_rot_flips_one_synced_bit) {
   EXPECT_EQ(image.rot(""), "");
   ASSERT_TRUE(files.make_directory("wal").ok());
   auto file = make("wal/x");
@@ -197,7 +197,7 @@ TEST_F(disk, rot_flips_one_synced_bit) {
   EXPECT_NE(read("wal/x"), "abc");
 }
 
-TEST_F(disk, bytes_are_garbled_anywhere_but_where_the_file_was_synced_last) {
+TEST_F(disk, injected_corruption_spares_the_recently_synced_bytes) {
   ASSERT_TRUE(files.make_directory("wal").ok());
   auto file = make("wal/x");
   ASSERT_TRUE(files.sync_directory("wal").ok());

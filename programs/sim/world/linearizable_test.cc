@@ -91,7 +91,7 @@ const HistoryRow kHistoryRows[] = {
      false},
 };
 
-TEST(linearizable, table_of_good_and_bad_histories) {
+TEST(linearizable, known_good_and_bad_histories_are_classified_correctly) {
   for (const HistoryRow& row : kHistoryRows) {
     const Verdict verdict = check_linearizable(parse(row.history));
     EXPECT_EQ(verdict.kind == Verdict::Kind::kLinearizable, row.good)
@@ -142,7 +142,7 @@ std::vector<Operation> honest_history(uint64_t seed, size_t operations, int clie
   return history;
 }
 
-TEST(linearizable, thousands_of_honest_operations_on_one_key_are_accepted) {
+TEST(linearizable, thousands_of_correct_operations_on_one_key_are_accepted) {
   for (uint64_t seed = 1; seed <= 20; ++seed) {
     const Verdict verdict = check_linearizable(honest_history(seed, 2000, 5));
     EXPECT_EQ(verdict.kind, Verdict::Kind::kLinearizable) << seed << " " << verdict.story;
@@ -169,7 +169,7 @@ TEST(linearizable, one_read_that_goes_back_in_time_is_found_among_thousands) {
   EXPECT_EQ(found, 20);
 }
 
-TEST(linearizable, a_story_names_the_operation_that_nothing_explains) {
+TEST(linearizable, the_failure_report_names_the_operation_that_cannot_be_linearized) {
   const Verdict verdict = check_linearizable(parse("1 2 write 1; 3 4 read none"));
   EXPECT_NE(verdict.story.find("read : none"), std::string::npos) << verdict.story;
 }

@@ -23,7 +23,7 @@ TEST(world, events_run_by_time_and_then_by_the_order_in_which_they_were_made) {
   EXPECT_EQ(world.now(), Instant() + Duration::seconds(1));
 }
 
-TEST(world, the_events_of_an_ended_life_never_run) {
+TEST(world, the_events_of_a_terminated_process_never_run) {
   World world(1);
   const LifeId life = world.begin_life();
   bool ran = false;
@@ -33,7 +33,7 @@ TEST(world, the_events_of_an_ended_life_never_run) {
   EXPECT_FALSE(ran);
 }
 
-TEST(world, the_events_of_a_paused_life_wait_and_then_come_in_order) {
+TEST(world, the_events_of_a_paused_process_run_in_order_when_it_resumes) {
   World world(1);
   const LifeId life = world.begin_life();
   std::string order;
@@ -64,7 +64,7 @@ TEST(clock, runs_fast_or_slow_by_its_drift_and_never_back) {
               2.0);
 }
 
-TEST(clock, a_jump_moves_the_wall_and_leaves_the_monotonic_clock) {
+TEST(clock, a_jump_moves_the_wall_clock_but_not_the_monotonic_clock) {
   World world(1);
   ClockModel model(world);
   const Stamp wall = model.wall();
@@ -99,7 +99,7 @@ TEST(timer, a_cancelled_timer_does_not_fire) {
   world.run_until(Instant() + Duration::seconds(1));
 }
 
-TEST(timer, what_is_deferred_runs_in_one_turn_and_what_that_defers_in_the_next) {
+TEST(timer, a_callback_deferred_by_a_deferred_callback_runs_in_the_next_loop_iteration) {
   World world(1);
   ClockModel model(world);
   Timer timer(world, model, world.begin_life());
@@ -143,7 +143,7 @@ struct Pair {
   std::unique_ptr<Net> a, b;
 };
 
-TEST(net, frames_arrive_in_order_on_a_link_without_faults) {
+TEST(net, frames_arrive_in_order_on_a_healthy_link) {
   Pair pair(3);
   for (const char* frame : {"x", "y", "z"}) {
     EXPECT_TRUE(pair.a->send(NodeId(2), frame));
@@ -152,7 +152,7 @@ TEST(net, frames_arrive_in_order_on_a_link_without_faults) {
   EXPECT_EQ(pair.ear_b.heard, "+1 1:x 1:y 1:z ");
 }
 
-TEST(net, a_one_way_cut_swallows_one_direction_and_then_the_link_breaks_at_its_sender) {
+TEST(net, a_one_way_partition_drops_one_direction_and_then_breaks_the_link_at_the_sender) {
   Pair pair(3);
   pair.network.cut(NodeId(1), NodeId(2));
   EXPECT_TRUE(pair.a->send(NodeId(2), "lost"));
@@ -180,7 +180,7 @@ TEST(net, the_end_of_a_process_breaks_the_links_of_its_peers) {
 
 // Without the reset, the new process would receive frames from peers that it has no link to, and
 // could not reply.
-TEST(net, a_link_to_a_process_that_ended_unseen_is_reset_and_made_anew) {
+TEST(net, a_link_to_a_process_that_died_silently_is_reset_and_reconnected) {
   Pair pair(3);
   pair.network.cut(NodeId(1), NodeId(2));
   pair.network.cut(NodeId(2), NodeId(1));
@@ -204,7 +204,7 @@ TEST(net, a_link_to_a_process_that_ended_unseen_is_reset_and_made_anew) {
 
 // Without the reset, a node that closed an accepted link during a partition, and cannot dial the
 // peer, would receive frames forever without being able to reply.
-TEST(net, a_link_of_which_the_other_end_was_closed_unseen_is_reset_and_made_anew) {
+TEST(net, a_half_open_link_is_reset_and_reconnected) {
   Pair pair(3);
   pair.b->remove_peer(NodeId(1));
   pair.run(Duration::seconds(1));
@@ -222,7 +222,7 @@ TEST(net, a_link_of_which_the_other_end_was_closed_unseen_is_reset_and_made_anew
   EXPECT_TRUE(pair.ear_a.heard.ends_with("-2 +2 2:here ")) << pair.ear_a.heard;
 }
 
-TEST(net, what_a_process_sent_is_lost_once_its_successor_is_connected) {
+TEST(net, frames_from_an_old_process_are_dropped_once_its_successor_is_connected) {
   Pair pair(3);
   LinkModel slow = pair.network.model();
   slow.delay_min = slow.delay_max = Duration::millis(500);
@@ -258,7 +258,7 @@ struct Asking : Ear {
   Net* net = nullptr;
 };
 
-TEST(net, whoever_is_called_while_it_waits_to_dial_can_answer_at_once) {
+TEST(net, a_node_in_reconnect_backoff_can_respond_at_once_on_an_incoming_link) {
   for (uint64_t seed = 1; seed <= 20; ++seed) {
     World world(seed);
     Network network(world);
@@ -278,7 +278,7 @@ TEST(net, whoever_is_called_while_it_waits_to_dial_can_answer_at_once) {
   }
 }
 
-TEST(net, a_full_queue_refuses) {
+TEST(net, a_full_send_queue_refuses_frames) {
   Pair pair(3);
   LinkModel model;
   model.bytes_per_second = 1000;

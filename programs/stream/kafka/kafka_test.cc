@@ -58,7 +58,7 @@ class Topics : public testing::Test {
 };
 
 // A sealed part whose end is not past the end of the previous part would count as already sent.
-TEST_F(Topics, rows_of_other_copies_of_a_sink_count) {
+TEST_F(Topics, a_sink_counts_the_rows_that_it_merges_from_its_copies) {
   const auto copy = sink();
   push(*copy, 3);
   const auto whole = sink();

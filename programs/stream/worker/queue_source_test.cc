@@ -47,7 +47,7 @@ class Reading {
   uint64_t rows_ = 0;
 };
 
-TEST(QueueSource, an_attempt_takes_no_messages_once_a_later_one_reads) {
+TEST(QueueSource, a_job_attempt_stops_consuming_once_a_later_attempt_reads_the_queue) {
   for (const uint64_t partitions : {1, 2}) {
     Reading reading(partitions);
     ASSERT_TRUE(reading.source().position().ok());
@@ -64,7 +64,7 @@ TEST(QueueSource, an_attempt_takes_no_messages_once_a_later_one_reads) {
   }
 }
 
-TEST(QueueSource, event_time_waits_for_messages_that_others_have) {
+TEST(QueueSource, the_watermark_waits_for_messages_leased_to_other_consumers) {
   for (const uint64_t taken : {0, 5}) {
     Reading reading(1, taken);
     ASSERT_TRUE(reading.read().ok());
@@ -73,7 +73,7 @@ TEST(QueueSource, event_time_waits_for_messages_that_others_have) {
 }
 
 // A position must fit in the 256 KiB that the cluster's log accepts.
-TEST(QueueSource, the_position_in_a_long_queue_is_small) {
+TEST(QueueSource, the_saved_position_stays_small_for_a_long_queue) {
   Reading reading(8);
   ASSERT_TRUE(reading.source().position().ok());
   for (uint64_t rows = 1; rows != reading.rows();) {

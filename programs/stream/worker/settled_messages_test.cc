@@ -23,7 +23,7 @@ class SettledMessagesTest : public testing::Test {
   SettledMessages::Clock::time_point now_{minutes(1'000)};
 };
 
-TEST_F(SettledMessagesTest, a_message_is_known_while_it_may_be_on_its_way) {
+TEST_F(SettledMessagesTest, a_message_is_remembered_while_it_may_still_be_redelivered) {
   read_for(seconds(1));
   messages_.add("1-17", "1-17-2");
   read_for(seconds(119));

@@ -102,7 +102,7 @@ TEST(typed_requests, defaults_are_left_out_unless_a_preset_would_replace_them) {
   EXPECT_EQ(line_of({.box = "a"}), R"(POST /v1/boxes/a/store {"lease":"0ms"})");
 }
 
-TEST(typed_requests, each_field_stands_where_the_route_reads_it) {
+TEST(typed_requests, each_field_is_sent_where_the_http_route_expects_it) {
   EXPECT_EQ(line_of(full_store()),
             R"(POST /v1/boxes/a%20b/store?shelf=2 {"limit":0,"lease":"2000ms","seal":true,)"
             R"("paused":false,"pieces":[{"name_base64":"/w==","sizes":[4,5]},)"
@@ -112,12 +112,12 @@ TEST(typed_requests, each_field_stands_where_the_route_reads_it) {
             "GET /v1/boxes/a?lease=0ms&seal=true&wait=1000ms ");
 }
 
-TEST(typed_requests, texts_replace_the_fields_of_the_verb) {
+TEST(typed_requests, text_overrides_replace_the_fields_of_the_request) {
   EXPECT_EQ(line_of({.box = "a"}, {{"lease", "1h"}, {"shelf", "3"}, {"fence", "x"}}),
             R"(POST /v1/boxes/a/store?shelf=3&fence=x {"lease":"1h"})");
 }
 
-TEST(typed_requests, words_have_required_fields_first_and_count_those_of_an_item) {
+TEST(typed_requests, resp_arguments_put_required_fields_first_and_prefix_items_with_a_count) {
   std::string line;
   for (const std::string& word : words_of("box", Store::kVerb, Fields(full_store()))) {
     line += word + "|";
@@ -146,7 +146,7 @@ TEST(typed_answers, all_kinds_of_fields_are_read) {
   EXPECT_EQ(said->tags, (std::vector<Tag>{{"a", "b"}, {"c", "\xff"}}));
 }
 
-TEST(typed_answers, a_field_of_another_type_or_release_changes_nothing) {
+TEST(typed_answers, an_unknown_or_mistyped_field_is_ignored) {
   const auto said = stored(R"({"count":"many","lease_ms":-1,"first":3,"others":{},"later":1})");
   ASSERT_TRUE(said.ok());
   EXPECT_EQ(said->count, 7U);
@@ -156,7 +156,7 @@ TEST(typed_answers, a_field_of_another_type_or_release_changes_nothing) {
   EXPECT_EQ(stored("<html>").status().code(), Code::kInternal);
 }
 
-TEST(typed_answers, a_redis_map_has_inner_structs_among_its_fields) {
+TEST(typed_answers, nested_structs_are_read_from_a_flat_redis_map) {
   const auto body = std::make_shared<Body>();
   body->tree = boost::json::array{"count", 2, "name", "p", "tags", boost::json::array{"a", "b"}};
   const auto said = received<Stored>(body);

@@ -9,7 +9,7 @@ namespace {
 
 using KeyspacesOverHttp = KvOverHttp;
 
-TEST_F(KeyspacesOverHttp, one_is_made_used_changed_and_dropped) {
+TEST_F(KeyspacesOverHttp, a_keyspace_can_be_created_used_changed_and_dropped) {
   EXPECT_EQ(say(Method::kPost, "/v1/keyspaces", R"({"name":"orders","keys_max":2})").body,
             R"({"name":"orders","id":1,"state":"ready","revision":1,"partitions":1,"keys_max":2,)"
             R"("bytes_max":null,"compress_above":1024})"
@@ -31,7 +31,7 @@ TEST_F(KeyspacesOverHttp, one_is_made_used_changed_and_dropped) {
   EXPECT_EQ(say(Method::kPut, "/v1/kv/c?keyspace=orders", "1").status, 404);
 }
 
-TEST_F(KeyspacesOverHttp, every_verb_takes_one) {
+TEST_F(KeyspacesOverHttp, every_route_accepts_a_keyspace) {
   say(Method::kPost, "/v1/keyspaces", R"({"name":"s","partitions":2})");
   const std::string in = "?keyspace=s";
   say(Method::kPost, "/v1/kv:put_many" + in,
@@ -50,7 +50,7 @@ TEST_F(KeyspacesOverHttp, every_verb_takes_one) {
             "{\"count\":3,\"more\":false}\n");
 }
 
-TEST_F(KeyspacesOverHttp, one_partition_takes_transactions_and_revisions_over_all_its_keys) {
+TEST_F(KeyspacesOverHttp, a_single_partition_allows_transactions_and_watches_on_all_keys) {
   say(Method::kPost, "/v1/keyspaces", R"({"name":"one"})");
   const std::string keys = R"({"then":[{"op":"put","key":"a","value":"1"},)"
                            R"({"op":"put","key":"b","value":"1"},)"

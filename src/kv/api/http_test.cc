@@ -9,7 +9,7 @@
 namespace quorate::http {
 namespace {
 
-TEST_F(KvOverHttp, any_bytes_go_in_and_come_out) {
+TEST_F(KvOverHttp, keys_and_values_are_binary_safe) {
   const std::string bytes("\0\xff\r\n\"{}", 7);
   const std::string path = "/v1/kv/" + percent_encode(bytes);
   EXPECT_EQ(say(Method::kPut, path, bytes).body, "{\"version\":1,\"revision\":1}\n");
@@ -27,7 +27,7 @@ TEST_F(KvOverHttp, any_bytes_go_in_and_come_out) {
   EXPECT_EQ(say(Method::kGet, "/v1/kv/a%2Fb%2Fc").body, "x");
 }
 
-TEST_F(KvOverHttp, a_body_that_nobody_would_read_is_refused_and_changes_nothing) {
+TEST_F(KvOverHttp, an_unexpected_body_is_refused_and_changes_nothing) {
   say(Method::kPut, "/v1/kv/n", "5");
   EXPECT_EQ(say(Method::kPost, "/v1/kv/n/increment", R"({"by":100})").status, 400);
   EXPECT_EQ(say(Method::kPost, "/v1/kv/n/touch?ttl=10s", R"({"ttl":"1h"})").status, 400);
@@ -69,7 +69,7 @@ TEST_F(KvOverHttp, conditions_hold_or_the_write_is_refused) {
   }
 }
 
-TEST_F(KvOverHttp, a_key_ends_when_it_was_told_to) {
+TEST_F(KvOverHttp, a_key_expires_at_the_requested_time) {
   say(Method::kPut, "/v1/kv/k?ttl=30s", "v");
   EXPECT_EQ(header(say(Method::kGet, "/v1/kv/k"), "Quorate-Expires-At-Ms"), "1030000");
   EXPECT_EQ(say(Method::kPost, "/v1/kv/k/touch?ttl=1500ms").body,
@@ -114,12 +114,12 @@ TEST(idempotency_keys, identify_a_request_of_one_user_method_and_path) {
   EXPECT_NE(key("ann", Method::kPost, "/v1/kv/a/c/increment"), first);
 }
 
-TEST_F(KvOverHttp, a_request_that_can_be_read_in_two_ways_is_refused) {
+TEST_F(KvOverHttp, an_ambiguous_request_is_refused) {
   EXPECT_EQ(say(Method::kPost, "/v1/kv:delete_range", R"({"start":"b","end":""})").status, 400);
   EXPECT_EQ(say(Method::kPut, "/v1/kv/a?ttl=1s", "", {{"Quorate-Ttl", "2s"}}).status, 400);
 }
 
-TEST_F(KvOverHttp, a_repeated_refusal_has_the_reason_of_the_first) {
+TEST_F(KvOverHttp, the_retry_of_a_refused_request_gets_the_original_reason) {
   for (int round = 0; round < 2; ++round) {
     const Response missing =
         say(Method::kPost, "/v1/kv/none/touch?ttl=1s", "", {{"Idempotency-Key", "touch"}});
@@ -127,7 +127,7 @@ TEST_F(KvOverHttp, a_repeated_refusal_has_the_reason_of_the_first) {
   }
 }
 
-TEST_F(KvOverHttp, a_repetition_that_may_have_been_forgotten_is_not_done) {
+TEST_F(KvOverHttp, a_retry_whose_idempotency_key_may_have_expired_is_not_applied) {
   const auto repeat = [this](std::string_view age) {
     return say(Method::kPost, "/v1/kv/n/increment", "",
                {{"Idempotency-Key", "abc"}, {"Idempotency-Age", age}});
@@ -229,7 +229,7 @@ TEST_F(KvOverHttp, many_keys_are_stored_found_listed_and_deleted) {
   EXPECT_NE(stats.body.find("\"keys\":3"), std::string::npos) << stats.body;
 }
 
-TEST_F(KvOverHttp, a_scan_goes_on_where_its_page_ended_both_ways) {
+TEST_F(KvOverHttp, a_scan_resumes_after_its_last_page_in_both_directions) {
   for (const char* key : {"k1", "k2", "k3", "k4", "k5", "x"}) {
     say(Method::kPut, std::string("/v1/kv/") + key, key);
   }
@@ -254,7 +254,7 @@ TEST_F(KvOverHttp, a_scan_goes_on_where_its_page_ended_both_ways) {
   }
 }
 
-TEST_F(KvOverHttp, a_bucket_decides_in_one_step) {
+TEST_F(KvOverHttp, a_rate_limit_is_checked_and_charged_atomically) {
   const std::string take = R"({"name":"login","burst":2,"tokens":1,"period":"10s"})";
   EXPECT_NE(say(Method::kPost, "/v1/kv:rate_limit", take).body.find("\"allowed\":true"),
             std::string::npos);
@@ -264,7 +264,7 @@ TEST_F(KvOverHttp, a_bucket_decides_in_one_step) {
   EXPECT_NE(refused.body.find("\"retry_after_ms\":10000"), std::string::npos) << refused.body;
 }
 
-TEST_F(KvOverHttp, reads_say_how_fresh_they_must_be) {
+TEST_F(KvOverHttp, a_read_can_choose_its_consistency_level) {
   say(Method::kPut, "/v1/kv/k", "v");
   say(Method::kGet, "/v1/kv/k?consistency=bounded&bound=250ms");
   EXPECT_EQ(groups_.last_mode.consistency, state::Consistency::kBounded);
@@ -381,7 +381,7 @@ TEST_F(KvOverHttp, bad_requests_are_refused_before_anything_is_proposed) {
   EXPECT_EQ(say(Method::kPut, "/v1/kv/" + std::string(4097, 'k'), "v").status, 413);
 }
 
-TEST_F(KvOverHttp, weather_becomes_its_row_of_the_code_table) {
+TEST_F(KvOverHttp, an_environment_error_maps_to_its_http_status) {
   groups_.weather = Status(Code::kUnknownOutcome, "the leader went away");
   const Response lost = say(Method::kPut, "/v1/kv/k", "v");
   EXPECT_EQ(lost.status, 504);

@@ -24,7 +24,7 @@ class WatchOverHttp : public KvOverHttp {
   void put(std::string key, std::string value) { say(Method::kPut, "/v1/kv/" + key, value); }
 };
 
-TEST_F(WatchOverHttp, lines_tell_each_change_with_what_was_before) {
+TEST_F(WatchOverHttp, each_change_is_streamed_as_a_line_with_its_previous_value) {
   put("{a}1", "old");
   const auto lines = watch("?prefix={a}");
   EXPECT_EQ(lines->answer.content_type, "application/x-ndjson");
@@ -41,7 +41,7 @@ TEST_F(WatchOverHttp, lines_tell_each_change_with_what_was_before) {
             "\n");
 }
 
-TEST_F(WatchOverHttp, events_have_their_cursor_as_id_and_go_on_after_it) {
+TEST_F(WatchOverHttp, the_id_of_an_event_is_a_cursor_from_which_a_watch_can_resume) {
   const auto first = watch("?prefix=k", {{"Accept", "text/event-stream"}});
   EXPECT_EQ(first->answer.content_type, "text/event-stream");
   EXPECT_NE(seen(*first).find("event: ready\nid: 1:0,2:0\ndata: {"), std::string::npos);
@@ -57,7 +57,7 @@ TEST_F(WatchOverHttp, events_have_their_cursor_as_id_and_go_on_after_it) {
   EXPECT_NE(rest.find("\"key\":\"k2\""), std::string::npos) << rest;
 }
 
-TEST_F(WatchOverHttp, a_slow_reader_is_waited_for_and_one_that_left_is_forgotten) {
+TEST_F(WatchOverHttp, a_slow_reader_misses_nothing_and_a_disconnected_reader_is_dropped) {
   const auto lines = watch("?prefix={a}");
   lines->caught->queued = 1'000'000;
   (void)seen(*lines);
@@ -71,7 +71,7 @@ TEST_F(WatchOverHttp, a_slow_reader_is_waited_for_and_one_that_left_is_forgotten
   EXPECT_TRUE(timer_.idle()) << "nobody watches, so nothing runs";
 }
 
-TEST_F(WatchOverHttp, who_resumes_far_behind_gets_on_however_great_the_values_are) {
+TEST_F(WatchOverHttp, a_watch_that_resumes_far_behind_progresses_despite_large_values) {
   const std::string value(1'500'000, '\x01');  // each byte takes six in JSON
   for (int number = 0; number < 8; ++number) {
     put("{a}" + std::to_string(number), value);
@@ -91,7 +91,7 @@ TEST_F(WatchOverHttp, who_resumes_far_behind_gets_on_however_great_the_values_ar
   EXPECT_EQ(seen_keys, 8u);
 }
 
-TEST_F(WatchOverHttp, a_quiet_watch_says_now_and_then_how_far_it_is) {
+TEST_F(WatchOverHttp, an_idle_watch_reports_its_cursor_periodically) {
   const auto lines = watch("?prefix={a}");
   (void)seen(*lines);
   put("{a}1", "1");
@@ -101,7 +101,7 @@ TEST_F(WatchOverHttp, a_quiet_watch_says_now_and_then_how_far_it_is) {
                           "\n");
 }
 
-TEST_F(WatchOverHttp, who_may_read_the_keys_no_more_is_told_so_and_nothing_else) {
+TEST_F(WatchOverHttp, a_watcher_whose_read_permission_is_revoked_gets_only_an_error) {
   const auto lines = watch("?prefix={a}");
   (void)seen(*lines);
   const auto caller = [](uint8_t allowed) {
@@ -129,7 +129,7 @@ TEST_F(WatchOverHttp, wrong_cursors_are_refused_before_the_stream_begins) {
   EXPECT_EQ(watch("?prefix={a}&after=0")->answer.status, 200);
 }
 
-TEST_F(WatchOverHttp, a_cursor_from_before_the_history_is_compacted) {
+TEST_F(WatchOverHttp, a_cursor_older_than_the_history_gets_a_compacted_error) {
   put("{a}1", "1");
   for (int number = 0; number < 20; ++number) {
     put("{a}1", std::string(1'000'000, 'x'));
@@ -140,7 +140,7 @@ TEST_F(WatchOverHttp, a_cursor_from_before_the_history_is_compacted) {
       << late->answer.body;
 }
 
-TEST_F(WatchOverHttp, a_transaction_does_one_list_or_the_other) {
+TEST_F(WatchOverHttp, a_transaction_runs_either_its_then_or_its_else_branch) {
   const std::string body =
       R"({"compare":[{"key":"{u}seat","exists":false}],)"
       R"("then":[{"op":"put","key":"{u}seat","value":"12A","ttl":"10s"},)"
@@ -179,7 +179,7 @@ TEST_F(WatchOverHttp, wrong_transactions_are_refused_before_anything_is_proposed
   }
 }
 
-TEST_F(WatchOverHttp, a_range_is_deleted_and_everything_only_by_name) {
+TEST_F(WatchOverHttp, a_range_can_be_deleted_but_deleting_all_keys_must_be_explicit) {
   for (const char* key : {"k1", "k2", "k3", "x"}) {
     put(key, key);
   }
@@ -201,7 +201,7 @@ TEST_F(WatchOverHttp, a_part_of_a_value_is_overwritten) {
   EXPECT_EQ(say(Method::kPost, "/v1/kv/k/set_range", "W").status, 400);
 }
 
-TEST_F(WatchOverHttp, a_touch_may_depend_on_when_the_key_ends_now) {
+TEST_F(WatchOverHttp, a_touch_can_be_conditional_on_the_current_expiry_time) {
   put("k?ttl=10s", "v");
   EXPECT_NE(say(Method::kPost, "/v1/kv/k/touch?ttl=5s&when=if_later").body.find("\"count\":0"),
             std::string::npos);

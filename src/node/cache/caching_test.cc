@@ -81,7 +81,7 @@ class CachingTest : public ::testing::Test {
   std::string said;
 };
 
-TEST_F(CachingTest, a_write_that_waited_for_a_holder_is_announced_to_be_saved) {
+TEST_F(CachingTest, a_write_that_waited_for_an_invalidation_still_triggers_write_back) {
   int announced = 0;
   caching.on_unsaved([&announced] { ++announced; });
   caching.restart(kCachedGroup, Term(1), ports.clock);
@@ -100,7 +100,7 @@ TEST_F(CachingTest, a_write_that_waited_for_a_holder_is_announced_to_be_saved) {
 }
 
 // The second read may have started after a write that the first read's result does not include.
-TEST_F(CachingTest, a_reader_without_time_left_gets_no_answer_to_an_earlier_question) {
+TEST_F(CachingTest, a_coalesced_read_that_times_out_does_not_get_a_stale_response) {
   ports.is_leader = false;
   read(Duration::seconds(1));
   ports.clock = ports.clock + Duration::millis(50);

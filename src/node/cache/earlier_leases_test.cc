@@ -56,7 +56,7 @@ class EarlierLeases : public OneNode {
   }
 };
 
-TEST_F(EarlierLeases, a_write_waits_for_them_even_where_caching_is_off) {
+TEST_F(EarlierLeases, a_write_waits_for_earlier_cache_leases_even_if_caching_is_off) {
   start_leading();
   grant(Duration::millis(1'500));
   ASSERT_TRUE(put("key", "old").ok());
@@ -71,7 +71,7 @@ TEST_F(EarlierLeases, a_write_waits_for_them_even_where_caching_is_off) {
   EXPECT_LE(world_.now() - later, Duration::millis(100));
 }
 
-TEST_F(EarlierLeases, an_owner_whose_expiry_waits_for_them_is_not_told_that_it_is_renewed) {
+TEST_F(EarlierLeases, a_lock_owner_is_not_renewed_while_its_expiry_waits_for_cache_leases) {
   constexpr service::lock::OwnerRef kWho = {.owner = "worker"};
   start_leading();
   grant(Duration::seconds(3));

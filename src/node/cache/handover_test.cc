@@ -37,7 +37,7 @@ class HandoverTest : public ::testing::Test {
   Instant now = Instant() + Duration::seconds(100);
 };
 
-TEST_F(HandoverTest, the_heir_leads_once_everything_is_saved) {
+TEST_F(HandoverTest, the_transfer_target_leads_once_all_dirty_values_are_saved) {
   EXPECT_EQ(begin(), Step::kSaving);
   EXPECT_EQ(tick(), NodeId());
   EXPECT_EQ(begin(), Step::kSaving) << "asked again";
@@ -47,7 +47,7 @@ TEST_F(HandoverTest, the_heir_leads_once_everything_is_saved) {
   EXPECT_EQ(begin(), Step::kReady);
 }
 
-TEST_F(HandoverTest, a_group_stays_while_its_values_cannot_be_saved) {
+TEST_F(HandoverTest, leadership_is_not_transferred_while_dirty_values_cannot_be_saved) {
   EXPECT_EQ(begin(), Step::kSaving);
   now = now + Handover::kTimeout;
   EXPECT_EQ(tick(), NodeId());

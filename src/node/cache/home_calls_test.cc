@@ -94,7 +94,7 @@ class HomeCallsTest : public ::testing::Test {
   uint64_t number = 0;
 };
 
-TEST_F(HomeCallsTest, a_change_waits_for_those_who_hold_the_value) {
+TEST_F(HomeCallsTest, a_write_waits_for_the_nodes_that_cache_the_value) {
   put("1");
   EXPECT_EQ(heard(), "done ") << "nobody holds it";
   get();
@@ -108,7 +108,7 @@ TEST_F(HomeCallsTest, a_change_waits_for_those_who_hold_the_value) {
   EXPECT_EQ(heard(), "2+ ");
 }
 
-TEST_F(HomeCallsTest, a_holder_that_does_not_answer_is_waited_for_until_its_lease_ends) {
+TEST_F(HomeCallsTest, a_write_waits_for_an_unresponsive_holder_until_its_lease_expires) {
   put("1");
   get();
   put("2");
@@ -172,7 +172,7 @@ TEST_F(HomeCallsTest, nothing_is_served_before_the_leadership_is_certain) {
   EXPECT_EQ(heard(), "timeout ");
 }
 
-TEST_F(HomeCallsTest, a_new_home_waits_for_the_leases_of_the_one_before) {
+TEST_F(HomeCallsTest, a_new_leader_waits_for_the_cache_leases_of_its_predecessor) {
   home.end(kLed, ports.clock);
   EXPECT_TRUE(calls.restart(kLed, Term(2)).empty());
   home.begin(kLed, ports.clock + Duration::millis(150));
@@ -184,7 +184,7 @@ TEST_F(HomeCallsTest, a_new_home_waits_for_the_leases_of_the_one_before) {
   EXPECT_EQ(heard(), "- done ");
 }
 
-TEST_F(HomeCallsTest, whoever_waits_goes_to_the_next_leader) {
+TEST_F(HomeCallsTest, waiting_requests_are_redirected_to_the_next_leader) {
   put("1");
   get();
   put("2");
@@ -197,7 +197,7 @@ TEST_F(HomeCallsTest, whoever_waits_goes_to_the_next_leader) {
   EXPECT_TRUE(calls.empty());
 }
 
-TEST_F(HomeCallsTest, a_claim_waits_for_the_one_before) {
+TEST_F(HomeCallsTest, a_claim_on_a_key_waits_for_the_previous_claim) {
   const HomeRequest claim{
       .verb = Verb::kClaim, .region = 1, .key = "k", .ttl = Duration::seconds(5), .waits = true};
   say(claim);

@@ -49,7 +49,7 @@ void lose_the_last_founder(TestCluster& cluster) {
 }
 
 // Nodes 4 and 5 can reach every founder except each other.
-TEST(founding, two_founders_that_hear_each_other_late_keep_their_votes) {
+TEST(bootstrap, two_initial_members_that_connect_late_keep_their_votes) {
   TestCluster cluster(17, 5);
   cluster.network_.cut(NodeId(4), NodeId(5));
   cluster.network_.cut(NodeId(5), NodeId(4));
@@ -58,7 +58,7 @@ TEST(founding, two_founders_that_hear_each_other_late_keep_their_votes) {
   EXPECT_TRUE(cluster.settles(Duration::seconds(20))) << cluster.unfinished();
 }
 
-TEST(founding, a_founder_that_goes_before_the_end_is_named_and_may_come_much_later) {
+TEST(bootstrap, an_initial_member_that_stops_midway_is_reported_and_may_return_much_later) {
   TestCluster cluster;
   lose_the_last_founder(cluster);
   cluster.run_until(Duration::seconds(60), [] { return false; });
@@ -75,7 +75,7 @@ TEST(founding, a_founder_that_goes_before_the_end_is_named_and_may_come_much_lat
 }
 
 // The other founders have already created their groups, so they cannot change the number of groups.
-TEST(founding, a_founder_that_starts_anew_takes_the_number_of_groups_that_the_others_have) {
+TEST(bootstrap, an_initial_member_that_starts_over_adopts_the_group_count_of_the_others) {
   TestCluster cluster;
   const uint32_t groups = cluster.groups_;
   lose_the_last_founder(cluster);
@@ -113,7 +113,7 @@ void disturb_founders(TestCluster& cluster) {
   cluster.network_.heal_all();
 }
 
-TEST(founding, ends_well_whichever_node_is_cut_off_or_loses_power_when) {
+TEST(bootstrap, succeeds_whenever_any_node_is_partitioned_or_loses_power) {
   for (uint64_t seed = 1; seed <= 60; ++seed) {
     TestCluster cluster(seed, 2 + seed % 4);
     start_empty(cluster, 1 + seed % 3);
@@ -140,7 +140,7 @@ class FoundingAlone : public OnePart, public Founding::Site {
   Founding founding_{options_, storage_, *this, [this] { done_ += "resized "; }};
 };
 
-TEST_F(FoundingAlone, replicas_take_part_when_all_founders_have_them_on_disk) {
+TEST_F(FoundingAlone, replicas_start_once_all_initial_members_have_persisted_them) {
   founding_.on_stage(NodeId(2), founding_.stage());
   EXPECT_EQ(done_, "found ");
   ASSERT_TRUE(storage_.establish().ok());
@@ -149,7 +149,7 @@ TEST_F(FoundingAlone, replicas_take_part_when_all_founders_have_them_on_disk) {
   EXPECT_FALSE(founding_.awaits_founders());
 }
 
-TEST_F(FoundingAlone, a_new_directory_in_a_cluster_that_has_lived_founds_nothing) {
+TEST_F(FoundingAlone, an_empty_node_in_an_established_cluster_does_not_bootstrap) {
   founding_.on_stage(NodeId(9), "\x01\x05\x05");  // stage "lived", 5 partitions, 5 groups
   EXPECT_EQ(done_, "resized join ");
   EXPECT_EQ(storage_.identity().groups, 5u);

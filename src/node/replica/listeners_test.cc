@@ -8,7 +8,7 @@
 namespace quorate::node {
 namespace {
 
-TEST(listeners, an_occupied_group_is_reported_later_and_a_change_waits_for_an_observer) {
+TEST(listeners, notifications_are_deferred_while_the_group_is_busy_or_no_observer_is_set) {
   struct : state::AppliedListener {
     void on_applied(GroupId id) override { seen += std::to_string(id.value()); }
     std::string seen;

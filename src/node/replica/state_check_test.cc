@@ -15,7 +15,7 @@ StateMark mark(uint64_t applied, uint64_t digest) {
   return {Term(3), Index(applied), Index(applied), digest};
 }
 
-TEST(state_check, a_mark_survives_the_codec_and_no_bytes_do_harm) {
+TEST(state_check, a_digest_message_round_trips_and_arbitrary_bytes_are_handled_safely) {
   const StateMark sent{Term(3), Index(300), Index(299), 0x123456789abcdef0};
   const std::string bytes = encode(sent);
   StateMark got;
@@ -30,7 +30,7 @@ TEST(state_check, a_mark_survives_the_codec_and_no_bytes_do_harm) {
   }
 }
 
-TEST(state_check, a_leader_speaks_when_something_was_applied_and_a_few_times_to_who_is_new) {
+TEST(state_check, a_leader_sends_its_digest_after_new_entries_and_repeats_it_for_new_peers) {
   StateCheck check{Index()};
   const auto said = [&check](Index applied) {
     int times = 0;
@@ -47,7 +47,7 @@ TEST(state_check, a_leader_speaks_when_something_was_applied_and_a_few_times_to_
   EXPECT_EQ(said(Index(8)), 5);
 }
 
-TEST(state_check, who_was_never_equal_has_another_history_and_who_was_has_a_fault) {
+TEST(state_check, a_differing_digest_means_another_history_at_first_and_a_mismatch_later) {
   StateCheck check{Index(4)};
   EXPECT_FALSE(check.waits_for(Index(5)));
   ASSERT_TRUE(check.expect(mark(5, 55)));
@@ -61,7 +61,7 @@ TEST(state_check, who_was_never_equal_has_another_history_and_who_was_has_a_faul
   EXPECT_EQ(check.judge(70), Verdict::kMismatch);
 }
 
-TEST(state_check, a_leader_whose_log_ends_before_what_is_committed_here_has_lost_it) {
+TEST(state_check, a_leader_whose_log_ends_before_the_local_commit_index_has_lost_entries) {
   StateCheck check{Index(4)};
   EXPECT_FALSE(check.expect(mark(3, 33)));
   EXPECT_TRUE(check.expect(mark(4, 44)));

@@ -27,7 +27,7 @@ Forwarded sample() {
   return request;
 }
 
-TEST(forward_codec, a_request_survives_the_trip) {
+TEST(forward_codec, a_request_round_trips) {
   const Result<Forwarded> back =
       decode_request(encode_request(sample(), Duration::millis(70)), Instant());
   ASSERT_TRUE(back.ok());
@@ -43,7 +43,7 @@ TEST(forward_codec, a_request_survives_the_trip) {
   EXPECT_EQ(back->deadline, Instant() + Duration::millis(70));
 }
 
-TEST(forward_codec, a_command_has_its_sequence_where_a_query_has_its_user) {
+TEST(forward_codec, a_command_carries_a_sequence_number_instead_of_a_user) {
   Forwarded request = sample();
   request.kind = ForwardKind::kCommand;
   const Result<Forwarded> back = decode_request(encode_request(request, {}), Instant());
@@ -52,7 +52,7 @@ TEST(forward_codec, a_command_has_its_sequence_where_a_query_has_its_user) {
   EXPECT_EQ(back->user, 0u);
 }
 
-TEST(forward_codec, a_time_of_more_than_a_day_is_sent_as_a_day) {
+TEST(forward_codec, a_timeout_of_more_than_a_day_is_sent_as_a_day) {
   constexpr Duration kDay = Duration::seconds(24 * 3'600);
   Forwarded request;
   request.mode = {state::Consistency::kBounded, kDay + kDay};
@@ -62,7 +62,7 @@ TEST(forward_codec, a_time_of_more_than_a_day_is_sent_as_a_day) {
   EXPECT_EQ(back->deadline, Instant() + kDay);
 }
 
-TEST(forward_codec, an_answer_survives_the_trip) {
+TEST(forward_codec, a_response_round_trips) {
   const ForwardAnswer answer{Status(Reason::kOverloaded),
                              NodeId(3),
                              {GroupId(1), Index(5), Duration::millis(2), NodeId(2)},
@@ -76,7 +76,7 @@ TEST(forward_codec, an_answer_survives_the_trip) {
   EXPECT_EQ(back->answer, "bytes");
 }
 
-TEST(forward_codec, a_question_about_a_node_is_no_request_for_a_group) {
+TEST(forward_codec, a_node_query_is_not_decoded_as_a_group_request) {
   const std::string question = encode_question("how are you");
   EXPECT_EQ(decode_question(question), "how are you");
   EXPECT_FALSE(decode_request(question, Instant()).ok());
@@ -194,7 +194,7 @@ class ForwarderTest : public ::testing::Test, protected ForwardRoutes {
   Forwarder forwarder{*this, NodeId(1)};
 };
 
-TEST_F(ForwarderTest, goes_to_the_leader_and_brings_its_answer) {
+TEST_F(ForwarderTest, a_request_goes_to_the_leader_and_returns_its_response) {
   start(ForwardKind::kCommand);
   ASSERT_EQ(calls.size(), 1u);
   EXPECT_EQ(calls[0].target, NodeId(2));
@@ -210,7 +210,7 @@ TEST_F(ForwarderTest, follows_the_hint_of_a_node_that_does_not_lead) {
   EXPECT_EQ(calls[0].target, NodeId(9));
 }
 
-TEST_F(ForwarderTest, asks_on_when_it_is_taken_for_the_leader_itself) {
+TEST_F(ForwarderTest, a_leader_hint_that_points_to_this_node_makes_it_try_the_next_replica) {
   leader = NodeId();
   start(ForwardKind::kQuery);
   ASSERT_EQ(calls.size(), 1u);
@@ -223,7 +223,7 @@ TEST_F(ForwarderTest, asks_on_when_it_is_taken_for_the_leader_itself) {
   EXPECT_EQ(heard, "yes ");
 }
 
-TEST_F(ForwarderTest, waits_while_nobody_leads_and_serves_here_once_elected) {
+TEST_F(ForwarderTest, a_request_waits_for_a_leader_and_runs_locally_if_this_node_is_elected) {
   leader = NodeId();
   holders = {};
   start(ForwardKind::kCommand);
@@ -234,7 +234,7 @@ TEST_F(ForwarderTest, waits_while_nobody_leads_and_serves_here_once_elected) {
   EXPECT_EQ(heard, "here ");
 }
 
-TEST_F(ForwarderTest, gives_up_as_unavailable_when_no_leader_came) {
+TEST_F(ForwarderTest, a_request_fails_as_unavailable_if_no_leader_is_elected) {
   leader = NodeId();
   holders = {};
   start(ForwardKind::kCommand);
@@ -250,7 +250,7 @@ TEST_F(ForwarderTest, a_command_on_a_broken_link_is_an_unknown_outcome) {
   EXPECT_EQ(heard, "unknown_outcome ");
 }
 
-TEST_F(ForwarderTest, a_command_with_a_key_is_sent_again_instead) {
+TEST_F(ForwarderTest, a_command_with_an_idempotency_key_is_resent_after_a_broken_link) {
   start(ForwardKind::kCommand, state::CommandKey::of("once"));
   fail(Code::kUnknownOutcome);
   EXPECT_EQ(heard, "");
@@ -259,7 +259,7 @@ TEST_F(ForwarderTest, a_command_with_a_key_is_sent_again_instead) {
   EXPECT_EQ(heard, "yes ");
 }
 
-TEST_F(ForwarderTest, a_repeat_under_a_key_says_that_it_is_one) {
+TEST_F(ForwarderTest, a_resent_command_is_marked_as_a_retry) {
   const state::CommandKey key = state::CommandKey::of("once");
   std::unique_ptr<Forwarded> request = make(ForwardKind::kCommand);
   request->key = key;
@@ -275,7 +275,7 @@ TEST_F(ForwarderTest, a_repeat_under_a_key_says_that_it_is_one) {
 
 // An idempotency key makes a retry safe. It must not turn a definite failure into an unknown
 // outcome.
-TEST_F(ForwarderTest, a_command_that_nobody_took_was_not_done_even_with_a_key) {
+TEST_F(ForwarderTest, an_undelivered_command_fails_definitely_even_with_an_idempotency_key) {
   leader = NodeId();
   start(ForwardKind::kCommand, state::CommandKey::of("once"));
   answer(Status(Code::kNotLeader, ""));
@@ -286,7 +286,7 @@ TEST_F(ForwarderTest, a_command_that_nobody_took_was_not_done_even_with_a_key) {
   EXPECT_EQ(heard, "unavailable ");
 }
 
-TEST_F(ForwarderTest, once_in_doubt_a_command_stays_so_whoever_refuses_its_repeat) {
+TEST_F(ForwarderTest, an_outcome_stays_unknown_even_if_the_retry_is_refused) {
   start(ForwardKind::kCommand, state::CommandKey::of("once"));
   fail(Code::kUnknownOutcome);
   advance(20);
@@ -300,7 +300,7 @@ TEST_F(ForwarderTest, once_in_doubt_a_command_stays_so_whoever_refuses_its_repea
   EXPECT_EQ(heard, "unknown_outcome unknown_outcome ");
 }
 
-TEST_F(ForwarderTest, a_query_is_asked_again_whatever_broke) {
+TEST_F(ForwarderTest, a_query_is_retried_after_any_failure) {
   start(ForwardKind::kQuery);
   fail(Code::kUnknownOutcome);
   advance(20);
@@ -310,7 +310,7 @@ TEST_F(ForwarderTest, a_query_is_asked_again_whatever_broke) {
   EXPECT_EQ(heard, "yes ");
 }
 
-TEST_F(ForwarderTest, so_is_a_heartbeat) {
+TEST_F(ForwarderTest, a_heartbeat_is_retried_after_any_failure) {
   start(ForwardKind::kHeartbeat);
   fail(Code::kUnknownOutcome);
   advance(20);
@@ -319,7 +319,7 @@ TEST_F(ForwarderTest, so_is_a_heartbeat) {
   EXPECT_EQ(heard, "yes ");
 }
 
-TEST_F(ForwarderTest, a_command_that_was_never_sent_is_tried_again) {
+TEST_F(ForwarderTest, a_command_that_was_never_sent_is_retried) {
   start(ForwardKind::kCommand);
   fail(Code::kUnavailable);
   advance(20);
@@ -327,13 +327,13 @@ TEST_F(ForwarderTest, a_command_that_was_never_sent_is_tried_again) {
   EXPECT_EQ(heard, "yes ");
 }
 
-TEST_F(ForwarderTest, a_refusal_is_an_answer) {
+TEST_F(ForwarderTest, a_command_error_is_returned_without_a_retry) {
   start(ForwardKind::kCommand);
   answer(Status(Code::kPreconditionFailed, ""));
   EXPECT_EQ(heard, "precondition_failed ");
 }
 
-TEST_F(ForwarderTest, what_comes_for_a_group_stands_behind_what_waits) {
+TEST_F(ForwarderTest, a_new_command_queues_behind_the_waiting_commands_of_its_group) {
   leader = NodeId();
   holders = {};
   command("a");
@@ -354,7 +354,7 @@ TEST_F(ForwarderTest, what_comes_for_a_group_stands_behind_what_waits) {
   EXPECT_EQ(sent(), "bcde");
 }
 
-TEST_F(ForwarderTest, the_first_of_a_line_stays_the_first_when_it_is_refused) {
+TEST_F(ForwarderTest, the_head_of_the_queue_keeps_its_place_when_it_is_refused) {
   leader = NodeId();
   holders = {};
   command("a");
@@ -373,7 +373,7 @@ TEST_F(ForwarderTest, the_first_of_a_line_stays_the_first_when_it_is_refused) {
   EXPECT_FALSE(forwarder.has_line(GroupId(1)));
 }
 
-TEST_F(ForwarderTest, a_refused_command_may_not_pass_a_line_that_was_made_meanwhile) {
+TEST_F(ForwarderTest, a_redirected_command_does_not_overtake_a_queue_that_formed_meanwhile) {
   command("a");
   command("b");
   EXPECT_EQ(sent(), "ab");
@@ -384,7 +384,7 @@ TEST_F(ForwarderTest, a_refused_command_may_not_pass_a_line_that_was_made_meanwh
   EXPECT_EQ(sent(), "a");
 }
 
-TEST_F(ForwarderTest, a_line_is_served_here_in_its_order) {
+TEST_F(ForwarderTest, queued_commands_are_served_locally_in_order) {
   leader = NodeId();
   holders = {};
   command("a");
@@ -396,7 +396,7 @@ TEST_F(ForwarderTest, a_line_is_served_here_in_its_order) {
   EXPECT_EQ(heard, "a=here b=here c=here ");
 }
 
-TEST_F(ForwarderTest, those_of_a_line_end_when_their_time_is_up) {
+TEST_F(ForwarderTest, queued_commands_fail_at_their_deadline) {
   leader = NodeId();
   holders = {};
   command("a");
@@ -409,7 +409,7 @@ TEST_F(ForwarderTest, those_of_a_line_end_when_their_time_is_up) {
   EXPECT_FALSE(forwarder.has_line(GroupId(1)));
 }
 
-TEST_F(ForwarderTest, a_leader_that_says_nothing_holds_up_no_line_for_long) {
+TEST_F(ForwarderTest, an_unresponsive_leader_does_not_block_the_queue_for_long) {
   leader = NodeId();
   holders = {};
   command("a");
@@ -435,7 +435,7 @@ TEST_F(ForwarderTest, a_leader_that_says_nothing_holds_up_no_line_for_long) {
 
 // Regression test for seed 402554 of the plan lock_deadlocks: a frame was lost while there was no
 // leader, and then this node was elected.
-TEST_F(ForwarderTest, a_wrong_guess_that_says_nothing_holds_up_no_line) {
+TEST_F(ForwarderTest, an_unresponsive_node_wrongly_guessed_as_leader_does_not_block_the_queue) {
   leader = NodeId();
   deadline_after = Duration::seconds(10);
   command("a");
@@ -455,7 +455,7 @@ TEST_F(ForwarderTest, a_wrong_guess_that_says_nothing_holds_up_no_line) {
   EXPECT_FALSE(forwarder.has_line(GroupId(1)));
 }
 
-TEST_F(ForwarderTest, what_nobody_took_is_not_done_behind_what_has_passed_it) {
+TEST_F(ForwarderTest, an_undelivered_command_is_not_resent_after_a_later_one_overtook_it) {
   for (const bool is_late : {false, true}) {
     leader = NodeId();
     forwarder.take_back(make(ForwardKind::kCommand, "a"), false);
@@ -481,7 +481,7 @@ TEST_F(ForwarderTest, what_nobody_took_is_not_done_behind_what_has_passed_it) {
 }
 
 // The idempotency key would allow a retry of "a", but it would then take effect after "b".
-TEST_F(ForwarderTest, what_has_been_passed_is_not_repeated_if_its_outcome_is_unknown) {
+TEST_F(ForwarderTest, an_overtaken_command_with_an_unknown_outcome_is_not_retried) {
   leader = NodeId();
   auto request = make(ForwardKind::kCommand, "a");
   request->key = state::CommandKey::of("once");
@@ -497,7 +497,7 @@ TEST_F(ForwarderTest, what_has_been_passed_is_not_repeated_if_its_outcome_is_unk
   EXPECT_EQ(heard, "a=unknown_outcome b=yes ");
 }
 
-TEST_F(ForwarderTest, what_is_taken_back_goes_to_the_leader_before_what_comes_later) {
+TEST_F(ForwarderTest, a_requeued_command_reaches_the_leader_before_later_commands) {
   forwarder.take_back(make(ForwardKind::kCommand, "a"), false);
   forwarder.take_back(make(ForwardKind::kCommand, "b"), false);
   command("c");
@@ -510,7 +510,7 @@ TEST_F(ForwarderTest, what_is_taken_back_goes_to_the_leader_before_what_comes_la
 }
 
 // This node led the group and proposed "a" and "b", but does not know their outcome.
-TEST_F(ForwarderTest, what_was_displaced_goes_before_what_came_while_its_outcome_was_open) {
+TEST_F(ForwarderTest, commands_of_overwritten_entries_go_before_those_queued_meanwhile) {
   in_flight = true;
   command("d");
   forwarder.take_back(make(ForwardKind::kCommand, "c"), false);
@@ -526,7 +526,7 @@ TEST_F(ForwarderTest, what_was_displaced_goes_before_what_came_while_its_outcome
   EXPECT_TRUE(overtaken);
 }
 
-TEST_F(ForwarderTest, what_waited_for_an_outcome_goes_on_at_once_when_it_is_known) {
+TEST_F(ForwarderTest, queued_commands_are_sent_as_soon_as_an_earlier_outcome_is_known) {
   in_flight = true;
   command("a");
   in_flight = false;
@@ -534,7 +534,7 @@ TEST_F(ForwarderTest, what_waited_for_an_outcome_goes_on_at_once_when_it_is_know
   EXPECT_EQ(sent(), "a");
 }
 
-TEST_F(ForwarderTest, an_outcome_that_stays_open_holds_up_nobody_for_long) {
+TEST_F(ForwarderTest, an_undecided_earlier_command_does_not_block_the_queue_for_long) {
   in_flight = true;
   deadline_after = Duration::seconds(10);
   command("a");
@@ -551,7 +551,7 @@ TEST_F(ForwarderTest, an_outcome_that_stays_open_holds_up_nobody_for_long) {
   EXPECT_TRUE(overtaken) << "what is in flight must not be given back behind it";
 }
 
-TEST_F(ForwarderTest, those_that_wait_for_an_outcome_end_when_their_time_is_up) {
+TEST_F(ForwarderTest, commands_queued_behind_an_undecided_command_fail_at_their_deadline) {
   in_flight = true;
   command("a");
   advance(500);

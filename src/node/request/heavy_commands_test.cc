@@ -64,7 +64,7 @@ TEST_F(Heavy, large_commands_go_one_after_the_other_with_pauses) {
   EXPECT_EQ(after(Duration::millis(20)), "c ");
 }
 
-TEST_F(Heavy, a_command_that_asks_for_too_much_is_refused_and_holds_up_nobody_for_long) {
+TEST_F(Heavy, an_oversized_command_is_refused_and_does_not_block_others_for_long) {
   add("a", 5'000 * kMebibyte, 1);
   add("b", 8 * kMebibyte, 2);
   EXPECT_EQ(after({}), "a ");
@@ -72,7 +72,7 @@ TEST_F(Heavy, a_command_that_asks_for_too_much_is_refused_and_holds_up_nobody_fo
   EXPECT_EQ(after(Duration::millis(500)), "b ");
 }
 
-TEST_F(Heavy, users_take_turns_and_a_late_one_has_saved_up_none) {
+TEST_F(Heavy, users_take_turns_and_an_idle_user_accumulates_no_credit) {
   std::string order;
   const auto add_all = [&](uint32_t user, std::string_view names) {
     user_ = user;
@@ -93,7 +93,7 @@ TEST_F(Heavy, users_take_turns_and_a_late_one_has_saved_up_none) {
   EXPECT_EQ(order, "a b c d X e Y f Z g ");
 }
 
-TEST_F(Heavy, several_of_moderate_size_are_under_way_at_once) {
+TEST_F(Heavy, several_commands_of_moderate_size_run_concurrently) {
   for (int number = 0; number < 10; ++number) {
     add(std::to_string(number), 2 * kMebibyte, static_cast<uint64_t>(number));
   }
@@ -104,7 +104,7 @@ TEST_F(Heavy, several_of_moderate_size_are_under_way_at_once) {
   EXPECT_EQ(all, "0 1 2 3 ");
 }
 
-TEST_F(Heavy, a_pause_is_shorter_after_less_work_and_never_long) {
+TEST_F(Heavy, the_pause_after_a_command_grows_with_its_work_up_to_a_limit) {
   for (int number = 0; number < 3; ++number) {
     add(std::to_string(number), number == 0 ? 2 * kMebibyte : 8 * kMebibyte, 1);
   }
@@ -118,7 +118,7 @@ TEST_F(Heavy, a_pause_is_shorter_after_less_work_and_never_long) {
   EXPECT_EQ(after(HeavyCommands::kPauseMax), "2 ");
 }
 
-TEST_F(Heavy, a_pause_may_be_half_as_long) {
+TEST_F(Heavy, the_pause_after_a_command_can_be_half_of_its_duration) {
   add("a", 8 * kMebibyte, 1);
   add("b", 8 * kMebibyte, 2);
   EXPECT_EQ(after({}), "a ");
@@ -165,7 +165,7 @@ TEST_F(Heavy, the_time_of_the_next_change_is_known_so_that_no_timer_polls) {
   EXPECT_EQ(after(Duration::nanos(1)), "b ");
 }
 
-TEST_F(Heavy, what_waits_is_bounded_in_time_and_in_memory) {
+TEST_F(Heavy, waiting_commands_are_limited_in_time_and_in_memory) {
   add("a", 8 * kMebibyte, 1);
   EXPECT_EQ(after({}), "a ");
   add("b", 8 * kMebibyte, 1, HeavyCommands::kWaitingBytesMax);

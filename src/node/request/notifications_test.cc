@@ -48,7 +48,7 @@ class NotificationsTest : public ::testing::Test,
   size_t notifications_ = 0;
 };
 
-TEST_F(NotificationsTest, one_notice_follows_the_next_entry_and_only_if_it_was_wanted) {
+TEST_F(NotificationsTest, the_next_entry_triggers_one_notification_and_only_on_request) {
   EXPECT_EQ(notifications_after_a_read({}), 0u);
   EXPECT_EQ(notifications_after_a_write(), 0u);
   for (const auto consistency :
@@ -60,7 +60,7 @@ TEST_F(NotificationsTest, one_notice_follows_the_next_entry_and_only_if_it_was_w
   }
 }
 
-TEST_F(NotificationsTest, the_end_of_the_node_that_owes_a_notice_counts_as_one) {
+TEST_F(NotificationsTest, the_death_of_the_notifying_node_triggers_a_notification) {
   EXPECT_EQ(notifications_after_a_read(state::kWithNotification), 0u);
   stop(map(asker_)->groups[group_.value()].reported.leader);
   EXPECT_GE(notifications_within(Duration::seconds(3)), 1u);

@@ -69,7 +69,7 @@ class PacerTest : public OneNode {
   uint64_t calls_ = 0;
 };
 
-TEST_F(PacerTest, large_commands_of_several_nodes_enter_one_after_the_other) {
+TEST_F(PacerTest, large_commands_of_several_nodes_are_admitted_one_at_a_time) {
   lead();
   set("a", "1" + large_);
   set_from(NodeId(2), "b", "2" + large_);
@@ -84,7 +84,7 @@ TEST_F(PacerTest, large_commands_of_several_nodes_enter_one_after_the_other) {
   EXPECT_EQ(values("abcde"), "12345");
 }
 
-TEST_F(PacerTest, commands_on_the_key_of_a_large_one_do_not_pass_it) {
+TEST_F(PacerTest, commands_on_the_same_key_do_not_overtake_a_large_command) {
   lead();
   set("a", "1" + large_);
   set_from(NodeId(2), "b", "2" + large_);
@@ -95,7 +95,7 @@ TEST_F(PacerTest, commands_on_the_key_of_a_large_one_do_not_pass_it) {
   EXPECT_EQ(values("ab"), "13");
 }
 
-TEST_F(PacerTest, a_command_with_an_idempotency_key_does_not_pass_a_large_one_either) {
+TEST_F(PacerTest, a_command_with_an_idempotency_key_does_not_overtake_a_large_command) {
   lead();
   ASSERT_TRUE(run_until(Duration::seconds(5), [this] { return node_->active_level() > 0; }));
   set("a", "1" + large_);

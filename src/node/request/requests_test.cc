@@ -34,7 +34,7 @@ TEST_F(OneLeader, only_internal_requests_pass_while_the_rights_are_unconfirmed) 
 }
 
 // The cache computes TTLs from this time.
-TEST_F(OneLeader, a_replica_that_cannot_be_read_still_has_the_time) {
+TEST_F(OneLeader, a_replica_that_cannot_be_read_still_reports_the_time_of_its_group) {
   node_->requests().serve_clients_until(Instant());
   const state::LocalRead read = node_->read_here(kGroup, state::ServiceId::kKv, {});
   EXPECT_EQ(read.machine, nullptr);

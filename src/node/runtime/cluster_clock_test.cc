@@ -50,7 +50,7 @@ bool about(Duration is, Duration wanted) {
   return is - wanted < Duration::millis(1) && wanted - is < Duration::millis(1);
 }
 
-TEST(cluster_clock, who_starts_takes_over_the_time_of_a_node_that_has_one) {
+TEST(cluster_clock, a_starting_node_adopts_the_cluster_time_of_a_peer) {
   for (const Duration off : {kHour, Duration() - kHour * 24, Duration()}) {
     Member leader{Duration()};
     leader.clock.establish();
@@ -63,7 +63,7 @@ TEST(cluster_clock, who_starts_takes_over_the_time_of_a_node_that_has_one) {
   }
 }
 
-TEST(cluster_clock, where_nobody_has_kept_the_time_one_wrong_clock_is_outvoted) {
+TEST(cluster_clock, one_wrong_clock_is_outvoted_if_no_node_has_a_cluster_time_yet) {
   for (const Duration off : {kHour, Duration() - kHour}) {
     Member wrong{off};
     Member second{Duration::millis(20)};
@@ -76,7 +76,7 @@ TEST(cluster_clock, where_nobody_has_kept_the_time_one_wrong_clock_is_outvoted) 
   }
 }
 
-TEST(cluster_clock, nodes_on_their_way_to_the_median_wait_for_one_that_has_begun_late) {
+TEST(cluster_clock, nodes_stay_close_together_while_they_slew_towards_the_median) {
   for (const Duration off : {kHour, Duration() - kHour}) {
     Member early{off};
     Member late{off};
@@ -95,7 +95,7 @@ TEST(cluster_clock, nodes_on_their_way_to_the_median_wait_for_one_that_has_begun
   }
 }
 
-TEST(cluster_clock, a_time_that_others_rely_on_never_leaps) {
+TEST(cluster_clock, an_established_cluster_time_never_jumps) {
   Member leader{Duration()};
   leader.clock.establish();
   Member other{kHour};
@@ -114,7 +114,7 @@ TEST(cluster_clock, a_time_that_others_rely_on_never_leaps) {
   EXPECT_TRUE(about(other.wrong(), kHour - Duration::seconds(10)));
 }
 
-TEST(cluster_clock, follows_its_own_machine_while_the_clocks_agree) {
+TEST(cluster_clock, follows_the_system_clock_while_the_clocks_agree) {
   Member one{Duration::millis(90)};
   Member two{Duration()};
   Member three{Duration()};
@@ -125,7 +125,7 @@ TEST(cluster_clock, follows_its_own_machine_while_the_clocks_agree) {
 }
 
 // The readings arrive late, as if this process had been suspended meanwhile.
-TEST(cluster_clock, a_reading_that_comes_late_makes_no_clock_late) {
+TEST(cluster_clock, a_delayed_clock_sample_does_not_set_the_clock_back) {
   Member leader{Duration()};
   leader.clock.establish();
   Member one{Duration()};
@@ -145,7 +145,7 @@ TEST(cluster_clock, a_reading_that_comes_late_makes_no_clock_late) {
   EXPECT_GE(one.wrong(), Duration::millis(-10));
 }
 
-TEST(cluster_clock, ignores_a_peer_that_says_nothing_of_its_clock) {
+TEST(cluster_clock, ignores_a_peer_that_sends_no_clock_sample) {
   Member one{kHour};
   for (const std::string& bytes : {std::string(), std::string(7, 'x'), std::string(16, '\0')}) {
     one.clock.on_reading(NodeId(2), bytes, one.machine.now());
@@ -154,7 +154,7 @@ TEST(cluster_clock, ignores_a_peer_that_says_nothing_of_its_clock) {
   EXPECT_TRUE(about(one.wrong(), kHour));
 }
 
-TEST(group_time, goes_on_from_the_newest_stamp_until_the_clock_has_caught_up) {
+TEST(group_time, continues_from_the_newest_log_timestamp_until_the_clock_has_caught_up) {
   const Instant begin = Instant::from_nanos(5'000'000'000);
   GroupTime time;
   time.learn(kTruth + kHour, begin);
@@ -168,7 +168,7 @@ TEST(group_time, goes_on_from_the_newest_stamp_until_the_clock_has_caught_up) {
 }
 
 // The leader sees each of its own entries again a little after it stamped it.
-TEST(group_time, loses_nothing_by_what_it_has_stamped_itself) {
+TEST(group_time, does_not_drift_by_applying_its_own_timestamps) {
   Instant now = Instant::from_nanos(5'000'000'000);
   GroupTime time;
   time.learn(kTruth + kHour, now);

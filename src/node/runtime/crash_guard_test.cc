@@ -73,7 +73,7 @@ TEST_F(Crashes, crashes_in_different_entries_do_not_add_up) {
   EXPECT_FALSE(halts());
 }
 
-TEST_F(Crashes, an_entry_that_was_applied_is_no_longer_suspect) {
+TEST_F(Crashes, applying_an_entry_resets_its_crash_count) {
   crash_in(entry_);
   EXPECT_FALSE(halts());
   crash_in(entry_);
@@ -240,7 +240,7 @@ TEST_F(Crashes, a_skipped_command_leaves_the_others_of_its_entry_and_stays_skipp
   }
 }
 
-TEST_F(Crashes, groups_apply_their_suspects_one_after_the_other) {
+TEST_F(Crashes, groups_apply_entries_suspected_of_a_crash_one_at_a_time) {
   Context context(*clock_, *timer_, options_);
   file_->groups[2].suspect = file_->groups[3].suspect = 5;
   CrashGuard first(GroupId(2), context, Index());

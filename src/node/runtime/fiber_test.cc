@@ -56,7 +56,7 @@ TEST(fiber, jobs_that_pause_in_catch_blocks_keep_their_own_exceptions) {
   EXPECT_EQ(seen, "01");
 }
 
-TEST(fiber, a_job_may_jump_across_a_pause) {
+TEST(fiber, a_job_may_longjmp_across_a_pause) {
   const std::unique_ptr<Fiber> fiber = Fiber::make();
   std::jmp_buf target;
   FiberJob job([&] {

@@ -55,7 +55,7 @@ TEST_F(PeersTest, a_peer_that_appears_restarts_or_falls_silent_is_reported_once)
   EXPECT_TRUE(peers_.take_lost().empty());
 }
 
-TEST_F(PeersTest, in_a_large_cluster_only_partners_get_every_heartbeat) {
+TEST_F(PeersTest, in_a_large_cluster_only_closely_related_peers_get_every_heartbeat) {
   for (uint32_t id = 2; id < 22; ++id) {
     EXPECT_TRUE(peers_.add(NodeId(id)));
   }
@@ -88,7 +88,7 @@ TEST_F(PeersTest, the_write_rate_that_a_voter_asks_for_applies_while_it_is_alive
   EXPECT_EQ(peers_.write_rate_max(members), 0u);
 }
 
-TEST_F(PeersTest, short_messages_take_the_express_lane_if_much_is_waiting) {
+TEST_F(PeersTest, short_messages_bypass_a_long_send_queue) {
   wire_.queued = limits::kFrameBytesTarget + 1;
   outboxes_.send(kGroup, raft::Acknowledgement{Term(1), Index(1), 0}, NodeId(2));
   outboxes_.flush();

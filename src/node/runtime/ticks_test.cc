@@ -16,7 +16,7 @@ struct CountedTicks final : Ticked {
   bool wants = true;
 };
 
-TEST_F(OnePart, a_group_gets_ticks_when_it_asks_and_a_dirty_one_after_its_work) {
+TEST_F(OnePart, a_group_is_ticked_on_demand_and_only_after_its_pending_work) {
   Ticks ticks(context_, [] {});
   CountedTicks quiet, busy, dirty;
   quiet.wants = false;
@@ -44,7 +44,7 @@ TEST_F(OnePart, one_tick_is_skipped_after_a_stall_but_never_two) {
   EXPECT_EQ(context_.counters.stalls, 1u);
 }
 
-TEST_F(OnePart, an_idle_node_sleeps_until_its_beat_or_until_a_group_is_active) {
+TEST_F(OnePart, an_idle_node_sleeps_until_its_heartbeat_or_until_a_group_is_active) {
   options_.raft.heartbeat_interval = Duration::seconds(1);
   int fired = 0;
   Ticks ticks(context_, [&fired] { ++fired; });

@@ -42,7 +42,7 @@ TEST(fair_queue, a_fast_user_goes_before_any_number_of_slow_ones) {
   }
 }
 
-TEST(fair_queue, a_user_who_was_slow_once_waits_little_longer_than_that) {
+TEST(fair_queue, one_slow_script_delays_its_user_by_little_more_than_its_duration) {
   FairQueue queue;
   queue.charge(kAda, Duration::seconds(3));
   Duration waited;
@@ -65,7 +65,7 @@ TEST(fair_queue, a_slow_script_goes_behind_the_other_scripts_of_its_user) {
   EXPECT_EQ(queue.rank_of(kAda), queue.rank_of(kAdasOtherScript)) << "it must not starve";
 }
 
-TEST(fair_queue, the_flows_that_are_least_ahead_are_forgotten_first) {
+TEST(fair_queue, the_flows_with_the_least_excess_usage_are_forgotten_first) {
   FairQueue queue;
   queue.charge(kAda, Duration::seconds(5));
   queue.charge(kBob, Duration::millis(1));

@@ -123,7 +123,7 @@ TEST_F(ProposalsTest, a_backlog_of_large_scripts_does_not_hide_another_users_scr
 }
 
 // Otherwise a backlog of large commands that waited for a leader would be rejected as a whole.
-TEST_F(ProposalsTest, what_is_too_much_for_one_entry_goes_in_several_in_order) {
+TEST_F(ProposalsTest, commands_that_exceed_one_entry_are_split_over_several_in_order) {
   const std::string great(limits::kRequestBytesMax / 3, 'x');
   for (const char* const name : {"a", "b", "c", "d", "e"}) {
     add(name + great);
@@ -132,7 +132,7 @@ TEST_F(ProposalsTest, what_is_too_much_for_one_entry_goes_in_several_in_order) {
   EXPECT_EQ(proposals.pending(), 5u);
 }
 
-TEST_F(ProposalsTest, batches_that_wait_are_given_back_and_swept_whole) {
+TEST_F(ProposalsTest, all_waiting_batches_are_returned_or_timed_out) {
   const std::string great(limits::kRequestBytesMax / 2, 'x');
   add("a" + great);
   add("b" + great);
@@ -161,7 +161,7 @@ TEST_F(ProposalsTest, commands_of_one_batch_are_answered_in_order) {
   EXPECT_EQ(proposals.pending(), 0u);
 }
 
-TEST_F(ProposalsTest, an_open_batch_is_given_back_command_by_command) {
+TEST_F(ProposalsTest, an_unproposed_batch_is_returned_command_by_command) {
   add("a", 300);
   propose(5, 2);
   add("b", 100);
@@ -178,7 +178,7 @@ TEST_F(ProposalsTest, an_open_batch_is_given_back_command_by_command) {
   EXPECT_TRUE(apply(5, 2, 1));
 }
 
-TEST_F(ProposalsTest, an_entry_of_another_term_at_our_index_means_it_never_happened) {
+TEST_F(ProposalsTest, a_proposal_overwritten_by_another_term_counts_as_not_executed) {
   add("a", 300);
   add("b", 400);
   propose(5, 2);
@@ -192,7 +192,7 @@ TEST_F(ProposalsTest, an_entry_of_another_term_at_our_index_means_it_never_happe
   EXPECT_EQ(proposals.pending(), 0u);
 }
 
-TEST_F(ProposalsTest, a_later_term_ends_everything_proposed_beyond_it) {
+TEST_F(ProposalsTest, an_entry_of_a_later_term_ends_all_proposals_at_higher_indexes) {
   add("a");
   propose(7, 2);
   add("b");
@@ -201,7 +201,7 @@ TEST_F(ProposalsTest, a_later_term_ends_everything_proposed_beyond_it) {
   EXPECT_EQ(take_back(), "b@1000 a@1000 ");
 }
 
-TEST_F(ProposalsTest, a_later_term_ends_older_ones_and_not_what_was_proposed_in_office_again) {
+TEST_F(ProposalsTest, a_later_term_fails_older_proposals_but_not_those_after_reelection) {
   add("a");
   propose(7, 2);
   add("b");
@@ -213,7 +213,7 @@ TEST_F(ProposalsTest, a_later_term_ends_older_ones_and_not_what_was_proposed_in_
   EXPECT_EQ(heard, "a=unavailable b=1 ");
 }
 
-TEST_F(ProposalsTest, what_a_later_command_has_overtaken_is_not_given_back) {
+TEST_F(ProposalsTest, an_overtaken_command_is_not_returned_for_a_retry) {
   add("a");
   propose(5, 2);
   proposals.overtake();
@@ -223,7 +223,7 @@ TEST_F(ProposalsTest, what_a_later_command_has_overtaken_is_not_given_back) {
   EXPECT_EQ(heard, "a=unavailable ");
 }
 
-TEST_F(ProposalsTest, who_has_been_answered_already_is_not_given_back) {
+TEST_F(ProposalsTest, a_command_that_already_has_a_response_is_not_returned_for_a_retry) {
   add("a", 100);
   add("b", 900);
   add("c", 100);
@@ -236,14 +236,14 @@ TEST_F(ProposalsTest, who_has_been_answered_already_is_not_given_back) {
   EXPECT_EQ(proposals.pending(), 0u);
 }
 
-TEST_F(ProposalsTest, an_outcome_that_nobody_waits_for_is_not_open) {
+TEST_F(ProposalsTest, a_proposal_that_has_timed_out_no_longer_counts_as_undecided) {
   add("a", 100);
   propose(5, 2);
   proposals.sweep(at(100));
   EXPECT_FALSE(proposals.outcome_open());
 }
 
-TEST_F(ProposalsTest, what_another_leader_cut_off_is_unknown_when_its_place_is_proposed_again) {
+TEST_F(ProposalsTest, a_truncated_proposal_is_an_unknown_outcome_when_its_index_is_reused) {
   add("a");
   propose(7, 2);
   add("b");
@@ -259,7 +259,7 @@ TEST_F(ProposalsTest, what_another_leader_cut_off_is_unknown_when_its_place_is_p
   EXPECT_EQ(heard, "c=unknown_outcome b=unknown_outcome a=1 d=1 ");
 }
 
-TEST_F(ProposalsTest, an_older_entry_below_ours_decides_nothing) {
+TEST_F(ProposalsTest, an_older_entry_at_a_lower_index_does_not_affect_a_proposal) {
   add("a");
   propose(7, 2);
   EXPECT_FALSE(apply(6, 2));
@@ -268,7 +268,7 @@ TEST_F(ProposalsTest, an_older_entry_below_ours_decides_nothing) {
   EXPECT_EQ(heard, "a=1 ");
 }
 
-TEST_F(ProposalsTest, a_late_answer_is_an_unknown_outcome_and_its_neighbours_wait_on) {
+TEST_F(ProposalsTest, a_timeout_is_an_unknown_outcome_and_the_rest_of_the_batch_keeps_waiting) {
   add("a", 100);
   add("b", 900);
   propose(5, 2);
@@ -280,14 +280,14 @@ TEST_F(ProposalsTest, a_late_answer_is_an_unknown_outcome_and_its_neighbours_wai
   EXPECT_EQ(heard, "a=unknown_outcome b=2 ");
 }
 
-TEST_F(ProposalsTest, what_was_never_proposed_times_out_without_effect) {
+TEST_F(ProposalsTest, a_command_that_was_never_proposed_times_out_without_effect) {
   add("a", 100);
   proposals.sweep(at(100));
   EXPECT_EQ(heard, "a=timeout ");
   EXPECT_FALSE(proposals.has_batch());
 }
 
-TEST_F(ProposalsTest, a_late_command_leaves_its_batch_and_the_others_stay) {
+TEST_F(ProposalsTest, a_command_that_times_out_leaves_its_batch_and_the_others_stay) {
   add("a", 900);
   add("b", 100);
   add("c", 900);
@@ -332,7 +332,7 @@ TEST_F(ProposalsTest, a_callback_may_propose_again) {
   EXPECT_EQ(heard, "again=1 ");
 }
 
-TEST_F(ProposalsTest, a_replica_that_goes_tells_everyone) {
+TEST_F(ProposalsTest, removing_a_replica_fails_all_pending_commands) {
   add("a");
   propose(5, 2);
   add("b");
@@ -342,7 +342,7 @@ TEST_F(ProposalsTest, a_replica_that_goes_tells_everyone) {
 }
 
 // A large entry is applied in parts.
-TEST_F(ProposalsTest, nobody_waits_for_the_rest_of_an_entry_that_a_snapshot_replaced) {
+TEST_F(ProposalsTest, a_snapshot_ends_the_pending_commands_of_a_partly_applied_entry) {
   add("a");
   add("b");
   propose(5, 2);

@@ -8,7 +8,7 @@
 namespace quorate::node {
 namespace {
 
-TEST_F(OneLeader, an_eventual_read_is_served_at_once_and_a_read_by_round_in_a_turn) {
+TEST_F(OneLeader, an_eventual_read_is_served_at_once_and_a_read_index_read_later) {
   const auto read = [this] {
     return WaitingRead{state::ServiceId::kKv, state::encode_ready_query({}), noted(), clock_->now(),
                        Instant::never()};

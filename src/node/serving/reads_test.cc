@@ -24,7 +24,7 @@ std::string names(const std::vector<WaitingRead>& reads) {
   return text;
 }
 
-TEST(reads, a_read_waits_for_its_point_and_for_apply) {
+TEST(reads, a_read_waits_until_its_read_index_is_known_and_applied) {
   Reads reads;
   reads.add(read("a"));
   const uint64_t round = reads.begin_round(at_millis(1));
@@ -35,7 +35,7 @@ TEST(reads, a_read_waits_for_its_point_and_for_apply) {
   EXPECT_EQ(reads.pending(), 0u);
 }
 
-TEST(reads, those_that_are_put_off_are_served_first_and_in_order) {
+TEST(reads, deferred_reads_are_served_first_and_in_order) {
   Reads reads;
   reads.serve_later(read("a"), Index(5));
   reads.serve_later(read("b"), Index(5));
@@ -49,7 +49,7 @@ TEST(reads, those_that_are_put_off_are_served_first_and_in_order) {
   EXPECT_EQ(names(reads.take_served(Index(7))), "bc");
 }
 
-TEST(reads, a_read_that_came_after_the_round_began_waits_for_the_next) {
+TEST(reads, a_read_that_arrives_during_a_read_index_round_waits_for_the_next_round) {
   Reads reads;
   reads.add(read("a"));
   const uint64_t first = reads.begin_round(at_millis(1));
@@ -62,7 +62,7 @@ TEST(reads, a_read_that_came_after_the_round_began_waits_for_the_next) {
   EXPECT_EQ(names(reads.take_served(Index(9))), "b");
 }
 
-TEST(reads, the_answer_of_a_round_that_was_given_up_serves_nobody) {
+TEST(reads, the_response_to_an_abandoned_read_index_round_serves_no_read) {
   Reads reads;
   reads.add(read("a"));
   const uint64_t first = reads.begin_round(at_millis(0));
@@ -77,7 +77,7 @@ TEST(reads, the_answer_of_a_round_that_was_given_up_serves_nobody) {
   EXPECT_EQ(names(reads.take_served(Index(5))), "a");
 }
 
-TEST(reads, long_rounds_overlap_and_a_later_one_serves_the_earlier_reads_too) {
+TEST(reads, slow_read_index_rounds_overlap_and_a_later_round_also_serves_earlier_reads) {
   Reads reads;
   const auto ask = [&reads](const std::string& name, int64_t millis) {
     reads.add(read(name));
@@ -94,7 +94,7 @@ TEST(reads, long_rounds_overlap_and_a_later_one_serves_the_earlier_reads_too) {
   EXPECT_EQ(reads.freshness(Index(9))->asked, at_millis(30));
 }
 
-TEST(reads, a_failed_round_keeps_the_order) {
+TEST(reads, a_failed_read_index_round_keeps_the_order_of_reads) {
   Reads reads;
   reads.add(read("a"));
   const uint64_t round = reads.begin_round(at_millis(1));
@@ -104,7 +104,7 @@ TEST(reads, a_failed_round_keeps_the_order) {
   EXPECT_EQ(names(reads.take_served(Index(1))), "ab");
 }
 
-TEST(reads, late_reads_are_handed_back_wherever_they_wait) {
+TEST(reads, reads_past_their_deadline_are_returned_from_every_stage) {
   Reads reads;
   reads.add(read("granted", 10));
   reads.round_granted(reads.begin_round(at_millis(1)), Index(9));
@@ -116,7 +116,7 @@ TEST(reads, late_reads_are_handed_back_wherever_they_wait) {
   EXPECT_EQ(reads.pending(), 1u);
 }
 
-TEST(reads, freshness_is_measured_from_when_the_point_was_asked_for) {
+TEST(reads, staleness_is_measured_from_when_the_read_index_was_requested) {
   Reads reads;
   EXPECT_FALSE(reads.freshness(Index(100)).has_value());
   reads.add(read("a"));
@@ -126,7 +126,7 @@ TEST(reads, freshness_is_measured_from_when_the_point_was_asked_for) {
   EXPECT_EQ(reads.freshness(Index(7))->asked, at_millis(40));
 }
 
-TEST(reads, those_that_are_old_and_have_no_point_are_handed_back) {
+TEST(reads, old_reads_that_have_no_read_index_yet_are_returned) {
   Reads reads;
   const auto add = [&reads](const std::string& name, int64_t begun) {
     WaitingRead waiting = read(name);

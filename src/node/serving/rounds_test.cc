@@ -16,7 +16,7 @@ void run_round(Rounds& rounds, int64_t begin, int64_t end) {
   rounds.leave(round);
 }
 
-TEST(Rounds, groups_of_one_turn_are_one_round) {
+TEST(Rounds, groups_that_propose_in_one_loop_iteration_share_a_round) {
   Rounds rounds;
   rounds.begin_turn(at_micros(100));
   EXPECT_FALSE(rounds.holds());
@@ -27,7 +27,7 @@ TEST(Rounds, groups_of_one_turn_are_one_round) {
   EXPECT_TRUE(rounds.holds());
 }
 
-TEST(Rounds, all_wait_until_the_last_member_has_left_and_the_turn_is_over) {
+TEST(Rounds, the_next_round_waits_for_the_last_group_and_the_next_loop_iteration) {
   Rounds rounds;
   rounds.begin_turn(at_micros(100));
   const uint64_t round = rounds.join();
@@ -44,7 +44,7 @@ TEST(Rounds, all_wait_until_the_last_member_has_left_and_the_turn_is_over) {
   EXPECT_NE(rounds.join(), round);
 }
 
-TEST(Rounds, a_member_without_a_quorum_holds_nobody_for_long) {
+TEST(Rounds, a_group_without_a_quorum_does_not_block_the_others_for_long) {
   Rounds rounds;
   rounds.begin_turn(at_micros(0));
   const uint64_t stuck = rounds.join();
@@ -62,7 +62,7 @@ TEST(Rounds, a_member_without_a_quorum_holds_nobody_for_long) {
   EXPECT_FALSE(rounds.holds());
 }
 
-TEST(Rounds, long_rounds_are_not_waited_for_and_short_ones_are_again) {
+TEST(Rounds, groups_wait_for_a_round_only_while_rounds_are_short) {
   Rounds rounds;
   int64_t now = 0;
   for (int i = 0; i < 20; ++i, now += 60'000) {

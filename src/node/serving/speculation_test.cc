@@ -233,7 +233,7 @@ class TalliesWithSlowFollower : public Tallies {
   }
 };
 
-TEST_F(TalliesWithSlowFollower, writes_wait_until_it_has_caught_up_but_reads_do_not) {
+TEST_F(TalliesWithSlowFollower, writes_wait_for_the_follower_to_catch_up_but_reads_do_not) {
   Heard write = propose(leader(), "double");
   Heard read = query(leader());
   run_for(Duration::seconds(1));
@@ -245,7 +245,7 @@ TEST_F(TalliesWithSlowFollower, writes_wait_until_it_has_caught_up_but_reads_do_
   EXPECT_EQ(write, "6");
 }
 
-TEST_F(TalliesWithSlowFollower, writes_continue_if_it_never_catches_up) {
+TEST_F(TalliesWithSlowFollower, writes_continue_if_the_follower_never_catches_up) {
   Heard first = propose(leader(), "add");
   run_for(FlowControl::kPauseMax + Duration::millis(100));
   Heard second = propose(leader(), "add");
@@ -253,7 +253,7 @@ TEST_F(TalliesWithSlowFollower, writes_continue_if_it_never_catches_up) {
   EXPECT_EQ(first + second, "45");
 }
 
-TEST_F(TalliesWithSlowFollower, writes_do_not_wait_once_it_is_unreachable) {
+TEST_F(TalliesWithSlowFollower, writes_do_not_wait_for_an_unreachable_follower) {
   Heard write = propose(leader(), "add");
   isolate(follower());
   run_for(Duration::seconds(2));
@@ -262,7 +262,7 @@ TEST_F(TalliesWithSlowFollower, writes_do_not_wait_once_it_is_unreachable) {
 
 // ---- yielding -----------------------------------------------------------------------------------
 
-TEST_F(Tallies, nobody_reads_during_a_long_command_and_its_leader_stays) {
+TEST_F(Tallies, a_long_command_blocks_reads_but_causes_no_election) {
   const NodeId first = leader();
   Heard slow = hold(first, "long");
   Heard eventual = query(first, "?", state::Consistency::kEventual);
@@ -390,7 +390,7 @@ TEST_F(TalliesWithShortLogs, a_snapshot_ends_the_long_command_of_the_replica_tha
 
 // ---- speculative execution ----------------------------------------------------------------------
 
-TEST_F(Tallies, a_tried_command_sees_those_before_it_and_runs_only_at_the_leader) {
+TEST_F(Tallies, a_speculative_command_sees_earlier_writes_and_runs_only_on_the_leader) {
   const Index before = last_index();
   for (const char* body : {"add", "double", "peek", "add", "double", "add"}) {
     (void)propose(leader(), body);
@@ -402,7 +402,7 @@ TEST_F(Tallies, a_tried_command_sees_those_before_it_and_runs_only_at_the_leader
   EXPECT_EQ(tally_control.tries, 3);
 }
 
-TEST_F(Tallies, steady_plain_commands_do_not_starve_a_tried_one) {
+TEST_F(Tallies, steady_plain_commands_do_not_starve_a_speculative_one) {
   Heard peek = propose(follower(), "peek");
   for (int count = 0; count < 1'000 && peek.empty(); ++count) {
     (void)propose(leader(), "add");
@@ -433,14 +433,14 @@ TEST_F(Tallies, after_a_long_command_a_speculative_one_overtakes_the_waiting_one
   EXPECT_EQ(await(next), "3");
 }
 
-TEST_F(Tallies, a_tried_command_that_changes_nothing_writes_no_log) {
+TEST_F(Tallies, a_speculative_command_that_changes_nothing_writes_no_log_entry) {
   const Index before = last_index();
   EXPECT_EQ(await(propose(leader(), "peek")), "1");
   EXPECT_EQ(await(propose(follower(), "peek")), "1");
   EXPECT_EQ(last_index(), before);
 }
 
-TEST_F(TalliesWithoutLeases, a_leader_that_is_cut_off_does_not_answer_from_its_trial) {
+TEST_F(TalliesWithoutLeases, a_partitioned_leader_does_not_return_a_speculative_result) {
   const NodeId old = leader();
   const Index before = last_index();
   EXPECT_EQ(await(propose(old, "peek")), "1");
@@ -453,7 +453,7 @@ TEST_F(TalliesWithoutLeases, a_leader_that_is_cut_off_does_not_answer_from_its_t
   EXPECT_EQ(await(peek), "2");
 }
 
-TEST_F(Tallies, a_client_stops_the_command_that_is_tried_and_not_the_next_one) {
+TEST_F(Tallies, a_client_kills_the_running_speculative_command_and_not_the_next_one) {
   EXPECT_EQ(await(query(follower(), state::kStopSpeculationQuery)), "not_found");
   Heard endless = hold(leader(), "double");
   Heard next = propose(leader(), "double");
@@ -464,7 +464,7 @@ TEST_F(Tallies, a_client_stops_the_command_that_is_tried_and_not_the_next_one) {
   EXPECT_EQ(node(leader()).counters().speculations_stopped, 1u);
 }
 
-TEST_F(Tallies, slow_commands_hold_the_group_for_one_limit_at_a_time) {
+TEST_F(Tallies, waiting_reads_are_served_between_two_slow_speculative_commands) {
   tally_control.is_held = true;
   Heard first = propose(leader(), "double");
   Heard second = propose(leader(), "double");
@@ -492,14 +492,14 @@ TEST_F(Tallies, a_write_waits_for_only_one_of_many_slow_speculative_commands) {
   EXPECT_FALSE(node(follower()).request_timeout().has_value());
 }
 
-TEST_F(Tallies, large_replacements_get_entries_of_their_own) {
+TEST_F(Tallies, large_speculative_effects_get_their_own_log_entries) {
   const Index before = last_index();
   (void)propose(leader(), "huge");
   EXPECT_EQ(await(propose(leader(), "huge")), "4");
   EXPECT_EQ(last_index(), before.next().next());
 }
 
-TEST_F(Tallies, a_repeat_by_key_is_recognised_and_not_tried_again) {
+TEST_F(Tallies, a_retry_with_the_same_idempotency_key_is_not_executed_again) {
   const auto key = state::CommandKey::of("once");
   EXPECT_EQ(await(propose(leader(), "double", key)), "2");
   EXPECT_EQ(await(propose(follower(), "double", key)), "2");
@@ -507,7 +507,7 @@ TEST_F(Tallies, a_repeat_by_key_is_recognised_and_not_tried_again) {
   EXPECT_EQ(tally_control.tries, 1);
 }
 
-TEST_F(Tallies, the_next_leader_tries_a_command_whose_trial_lost_the_leadership) {
+TEST_F(Tallies, the_next_leader_reruns_a_command_if_leadership_changes_during_speculation) {
   const NodeId old = leader();
   Heard doubled = hold(old, "double");
   isolate(old);
@@ -517,7 +517,7 @@ TEST_F(Tallies, the_next_leader_tries_a_command_whose_trial_lost_the_leadership)
   EXPECT_EQ(await(doubled), "2");
 }
 
-TEST_F(Tallies, a_displaced_replacement_is_tried_again_as_the_original) {
+TEST_F(Tallies, the_original_command_is_rerun_if_the_entry_with_its_effects_is_overwritten) {
   const NodeId old = leader();
   isolate(old);
   Heard doubled = propose(old, "double");
@@ -562,7 +562,7 @@ TEST_F(Tallies, a_command_without_a_quorum_is_unknown_only_if_it_was_sent) {
   EXPECT_EQ(await(propose(entry_node, "add", {}, Duration::seconds(2))), "unavailable");
 }
 
-TEST_F(Tallies, a_tried_command_is_given_up_with_the_second_leader_that_it_loses) {
+TEST_F(Tallies, a_speculative_command_is_abandoned_after_a_second_leader_change) {
   const NodeId entry_node = follower();
   Heard fatal = hold(entry_node, "double");
   all_.network().flap(entry_node, leader());

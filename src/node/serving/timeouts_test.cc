@@ -35,7 +35,7 @@ TEST(user_times, one_endless_script_marks_its_user_for_a_minute) {
   }
 }
 
-TEST(timeout_query, it_carries_the_wait_to_a_node_with_another_clock) {
+TEST(timeout_query, the_waiting_time_is_preserved_between_nodes_with_different_clocks) {
   const std::string query = encode_timeout_query({at_second(1), true, 7}, at_second(11));
   const std::optional<TimedOutRequest> late = decode_timeout_query(query, at_second(100));
   ASSERT_TRUE(late.has_value());

@@ -8,7 +8,7 @@
 namespace quorate::node {
 namespace {
 
-TEST_F(OneLeader, the_commands_of_one_turn_share_an_entry) {
+TEST_F(OneLeader, the_commands_of_one_loop_iteration_share_a_log_entry) {
   const Index before = group().applied();
   propose(kGroup, noted());
   propose(kGroup, noted());

@@ -26,7 +26,7 @@ TEST(flushes, a_flush_covers_only_what_was_added_before_it_began) {
   EXPECT_FALSE(flushes.is_wanted());
 }
 
-TEST(flushes, a_slow_flush_is_not_waited_for_and_a_very_slow_one_hangs) {
+TEST(flushes, a_slow_flush_is_not_awaited_and_a_very_slow_one_counts_as_hung) {
   Flushes flushes;
   flushes.begin(Instant());
   flushes.add({GroupId(1)});

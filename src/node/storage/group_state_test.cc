@@ -15,7 +15,7 @@ TEST_F(OnePart, an_entry_that_cannot_be_read_does_not_count_as_applied) {
   EXPECT_EQ(state.applied(), Index(1));
 }
 
-TEST_F(OnePart, nobody_sees_a_machine_that_is_being_rebuilt) {
+TEST_F(OnePart, a_state_machine_is_not_readable_while_it_is_being_restored) {
   GroupState state = new_state();
   EXPECT_NE(state.peek(state::ServiceId::kKv).machine, nullptr);
   state.set_rebuilding(true);

@@ -16,7 +16,7 @@ namespace {
 
 const Identity kIdentity{77, NodeId(3), 12, 5, true, {GroupId(0), GroupId(700)}, 2};
 
-TEST(identity, survives_and_every_damaged_byte_is_noticed) {
+TEST(identity, round_trips_and_every_damaged_byte_is_detected) {
   const std::string bytes = encode(kIdentity);
   ASSERT_TRUE(decode_identity(bytes).ok());
   EXPECT_EQ(*decode_identity(bytes), kIdentity);
@@ -41,7 +41,7 @@ TEST(identity, a_directory_of_an_earlier_build_is_refused_with_advice) {
   EXPECT_NE(decode_identity(bytes).status().message().find("make a backup"), std::string::npos);
 }
 
-TEST(identity, one_flipped_bit_at_a_time_is_mended_from_the_copy) {
+TEST(identity, a_flipped_bit_is_repaired_from_the_second_copy) {
   sim::World world(5);
   sim::DiskImage image(world);
   sim::Disk disk(image, world.begin_life());
@@ -55,7 +55,7 @@ TEST(identity, one_flipped_bit_at_a_time_is_mended_from_the_copy) {
   }
 }
 
-TEST(identity, damage_to_both_copies_is_told_and_not_taken_for_a_new_directory) {
+TEST(identity, damage_to_both_copies_is_reported_and_not_mistaken_for_a_new_directory) {
   sim::World world(6);
   sim::DiskImage image(world);
   sim::Disk disk(image, world.begin_life());
@@ -66,7 +66,7 @@ TEST(identity, damage_to_both_copies_is_told_and_not_taken_for_a_new_directory) 
   EXPECT_EQ(load_identity(disk).status().code(), Code::kCorrupted);
 }
 
-TEST(identity, a_bad_sector_under_either_copy_is_mended_from_the_other) {
+TEST(identity, a_bad_sector_in_either_copy_is_repaired_from_the_other) {
   wal::ManualLoop loop;
   for (const char* const name : {"identity", "identity.copy"}) {
     wal::FaultyDisk disk(loop);

@@ -51,7 +51,7 @@ class SpillFilesTest : public ::testing::Test {
   uint64_t end = 0;
 };
 
-TEST_F(SpillFilesTest, what_is_written_can_be_read_and_its_file_goes_with_the_last_item) {
+TEST_F(SpillFilesTest, items_can_be_read_back_and_a_file_is_deleted_with_its_last_item) {
   restart();
   EXPECT_EQ(file_count(), 0u) << "nothing is made before it is needed";
   std::vector<std::pair<Spilled, std::string>> items;
@@ -71,7 +71,7 @@ TEST_F(SpillFilesTest, what_is_written_can_be_read_and_its_file_goes_with_the_la
   EXPECT_EQ(files->budget().bytes + files->budget().in_files, 0u);
 }
 
-TEST_F(SpillFilesTest, a_process_removes_what_the_last_one_left) {
+TEST_F(SpillFilesTest, startup_removes_the_files_of_the_previous_process) {
   restart();
   for (char letter = 'a'; letter <= 'z'; ++letter) {
     (void)put(letter);
@@ -85,7 +85,7 @@ TEST_F(SpillFilesTest, a_process_removes_what_the_last_one_left) {
   EXPECT_EQ(file_count(), 0u);
 }
 
-TEST_F(SpillFilesTest, damage_is_reported_with_its_place) {
+TEST_F(SpillFilesTest, damage_is_reported_with_its_location) {
   restart();
   const std::pair<Spilled, std::string> first = put('a');
   for (char letter = 'b'; letter <= 'z'; ++letter) {

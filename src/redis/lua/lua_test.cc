@@ -38,7 +38,7 @@ constexpr char kHex[] =
     "local function hex(s) return (s:gsub('.', function(c) return ('%02x'):format(c:byte()) end)) "
     "end ";
 
-TEST(lua, values_become_replies) {
+TEST(lua, lua_values_are_converted_to_replies) {
   check({{"return {KEYS[1], ARGV[1], 3.9, true, false, {ok='a\\r\\nb'}, nil, 1}",
           "*6 key argument :3 :1 _ +a  b"},
          {"return {1e300, {double=0.1}, {map={a=1}}, {set={b=1}}}",
@@ -100,7 +100,7 @@ TEST(lua, patterns_match_as_in_lua) {
          {"('a'):find('[a')", "-malformed pattern (missing ']')"}});
 }
 
-TEST(lua, json_is_that_of_cjson) {
+TEST(lua, json_behaves_like_cjson) {
   check(
       {{R"(return cjson.encode({1, 0.1, 'a/\n\1', {}, {a=cjson.null}, nil, 1e15}))",
         R"([1,0.1,"a\/\n\u0001",{},{"a":null},null,1e+15])"},
@@ -112,7 +112,7 @@ TEST(lua, json_is_that_of_cjson) {
        {"cjson.encode(0/0)", "-must not be NaN or Inf"}});
 }
 
-TEST(lua, binary_formats_are_those_of_cmsgpack_and_struct) {
+TEST(lua, binary_formats_match_cmsgpack_and_struct) {
   const std::string hex = kHex;
   check({{hex + "return hex(cmsgpack.pack({1, -33, 300, 0.5, 0.1, 'a', {b=true}}))",
           "9701d0dfcd012cca3f000000cb3fb999999999999aa16181a162c3"},
@@ -125,7 +125,7 @@ TEST(lua, binary_formats_are_those_of_cmsgpack_and_struct) {
          {"struct.unpack('bc0', '\\255')", "-data string too short"}});
 }
 
-TEST(sandbox, nothing_leads_outside) {
+TEST(sandbox, a_script_cannot_escape_the_sandbox) {
   Rig rig;
   for (const char* name : {"package", "require", "io", "debug", "load", "loadfile", "dofile",
                            "print", "module", "newproxy", "setfenv", "getfenv"}) {
@@ -178,7 +178,7 @@ TEST(sandbox, known_overflows_are_errors) {
           ":1"}});
 }
 
-TEST(sandbox, whatever_takes_long_can_be_stopped_and_is_undone) {
+TEST(sandbox, every_long_running_operation_can_be_killed_and_is_undone) {
   Rig rig;
   StepLimit step_limit;
   rig.yielder = &step_limit;

@@ -16,7 +16,7 @@ std::string library(const std::string& name, const std::string& function, const 
 
 const std::string kHashOfOne = "e0e1f9fabfc9d4800c877a703b823ac0578ff8db";
 
-TEST(scripts, rows_decide_whether_a_script_exists) {
+TEST(scripts, the_replicated_state_decides_whether_a_script_exists) {
   Rig rig;
   EXPECT_EQ(ask(rig, {"eval", "return 1", "0"}), ":1");
   EXPECT_EQ(rig("evalsha " + upper_case(kHashOfOne) + " 0"), ":1");
@@ -30,7 +30,7 @@ TEST(scripts, rows_decide_whether_a_script_exists) {
   EXPECT_EQ(rig.leader.digest(), digest);
 }
 
-TEST(scripts, one_partition_vouches_only_for_what_was_loaded_into_all) {
+TEST(scripts, script_exists_reports_only_scripts_that_were_loaded_into_all_partitions) {
   Rig rig;
   rig.access.end_slot = kSlots / 2;
   rig.run({"eval", "return 1", "0"});
@@ -39,7 +39,7 @@ TEST(scripts, one_partition_vouches_only_for_what_was_loaded_into_all) {
   EXPECT_EQ(rig("script exists " + kHashOfOne), "*1 :1");
 }
 
-TEST(scripts, the_oldest_from_eval_make_room) {
+TEST(scripts, the_oldest_scripts_cached_by_eval_are_evicted_first) {
   Rig rig;
   rig.checks_invariants = false;
   const std::string source(7'000'000, ' ');
@@ -56,7 +56,7 @@ TEST(scripts, the_oldest_from_eval_make_room) {
   EXPECT_TRUE(put('b', "load").starts_with("-OOM"));
 }
 
-TEST(scripts, an_error_keeps_the_writes_but_not_the_database) {
+TEST(scripts, a_script_error_keeps_earlier_writes_but_not_the_selected_database) {
   Rig rig;
   EXPECT_TRUE(ask(rig, {"eval", "redis.call('select', 1) redis.call('set', 'a', 1) error()", "0"})
                   .starts_with("-ERR nil script"));
@@ -65,7 +65,7 @@ TEST(scripts, an_error_keeps_the_writes_but_not_the_database) {
   EXPECT_EQ(rig("get a"), "1");
 }
 
-TEST(scripts, flags_and_forms_forbid_writes) {
+TEST(scripts, script_flags_and_read_only_commands_forbid_writes) {
   Rig rig;
   const std::string write = "return redis.pcall('set', 'a', 1)";
   const std::string refused = "-ERR Write commands are not allowed from read-only scripts.";

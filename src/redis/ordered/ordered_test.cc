@@ -123,7 +123,7 @@ void change_list(Prng& prng, Rig& rig, std::vector<std::string>& model, bool onl
   }
 }
 
-TEST(Ordered, a_list_of_blocks_does_what_a_vector_does) {
+TEST(Ordered, a_list_of_blocks_behaves_like_a_vector) {
   for (uint64_t round = 1; round <= 6; ++round) {
     Prng prng(testing::seed(round));
     Rig rig;
@@ -180,7 +180,7 @@ TEST(Ordered, a_command_that_finds_nothing_changes_nothing) {
   }
 }
 
-TEST(Ordered, a_blocked_read_waits_for_what_follows_the_last_entry) {
+TEST(Ordered, a_blocked_stream_read_waits_for_entries_after_the_last_id) {
   Rig rig;
   rig("xadd s 5-1 f v");
   EXPECT_EQ(rig.run({"xread", "block", "70", "streams", "s", "t", "$", "$"}), "*-1\r\n");
@@ -217,7 +217,7 @@ std::string after_giving_back(std::string_view pop) {
   return Rig::shown(std::get<kv::Ran>(kv::decode_answer(answer)).replies);
 }
 
-TEST(Ordered, a_hold_puts_elements_back_where_they_were) {
+TEST(Ordered, undoing_a_blocking_pop_puts_elements_back_where_they_were) {
   for (const char* const pop :
        {"blpop l 0", "brpop l 0", "blmpop 0 1 l left count 2", "blmpop 0 1 l right count 9",
         "bzpopmin z 0", "bzmpop 0 1 z max count 2"}) {
@@ -225,7 +225,7 @@ TEST(Ordered, a_hold_puts_elements_back_where_they_were) {
   }
 }
 
-TEST(Ordered, ids_and_idle_times_follow_the_stamp) {
+TEST(Ordered, stream_ids_and_idle_times_use_the_timestamp_of_the_log_entry) {
   Rig rig;
   rig.now = Stamp::from_millis(1000);
   rig("xgroup create s g $ mkstream");
@@ -257,7 +257,7 @@ TEST(Ordered, an_empty_poll_resets_the_idle_time_without_changing_the_key) {
   }
 }
 
-TEST(Ordered, a_consumer_of_level_0_was_last_active_when_it_was_seen) {
+TEST(Ordered, at_format_level_0_the_active_time_of_a_consumer_is_its_seen_time) {
   Rig rig;
   rig.level = 0;
   rig("xgroup create s g $ mkstream");
@@ -270,7 +270,7 @@ TEST(Ordered, a_consumer_of_level_0_was_last_active_when_it_was_seen) {
   EXPECT_EQ(rig("xinfo consumers s g"), "*1 *8 name c pending :0 idle :0 inactive :2000");
 }
 
-TEST(Ordered, from_level_1_on_trimmed_entries_do_not_count_as_lag) {
+TEST(Ordered, from_format_level_1_on_trimmed_entries_do_not_count_as_lag) {
   for (const bool is_old : {true, false}) {
     Rig rig;
     rig.level = is_old ? 0 : 1;
@@ -286,7 +286,7 @@ TEST(Ordered, from_level_1_on_trimmed_entries_do_not_count_as_lag) {
   }
 }
 
-TEST(Ordered, a_rough_trim_is_exact_up_to_its_limit) {
+TEST(Ordered, an_approximate_trim_is_exact_up_to_its_limit) {
   Rig rig;
   for (int count = 0; count < 10; ++count) {
     rig("xadd s * f v");

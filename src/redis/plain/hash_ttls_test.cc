@@ -123,7 +123,7 @@ TEST_P(FieldTtls, many_expired_fields_are_removed_in_several_commands) {
   EXPECT_EQ(rig_("hlen h"), count(2));
 }
 
-TEST_P(FieldTtls, a_script_cannot_use_a_level_that_is_not_active) {
+TEST_P(FieldTtls, a_script_cannot_use_commands_of_an_inactive_format_level) {
   const char* const version =
       "return {redis.REDIS_VERSION:sub(1, 3), redis.REDIS_VERSION_NUM / 256}";
   EXPECT_EQ(rig_.run({"eval", version, "0"}), "*2\r\n$3\r\n7.4\r\n:1796\r\n");

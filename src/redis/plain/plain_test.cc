@@ -67,7 +67,7 @@ TEST(plain, an_expired_key_is_missing_before_it_is_removed) {
   EXPECT_EQ(rig("randomkey"), "_");
 }
 
-TEST(plain, what_exceeds_a_limit_is_refused) {
+TEST(plain, an_argument_or_result_over_a_limit_is_refused) {
   Rig rig;
   const std::string too_long = "-ERR string exceeds maximum allowed size (proto-max-bulk-len)";
   EXPECT_EQ(rig("setrange k 9223372036854775807 x"), too_long);

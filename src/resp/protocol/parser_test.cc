@@ -75,7 +75,7 @@ constexpr Row kRows[] = {
     {"*2\r\n$1\r\na\r\n$16777215\r\n", "Protocol error: the request is over 16777216 bytes"},
 };
 
-TEST(resp_parser, commands_are_understood_however_they_are_cut) {
+TEST(resp_parser, commands_are_parsed_however_the_input_is_split) {
   for (const Row& row : kRows) {
     for (size_t step = 1; step <= row.input.size(); ++step) {
       EXPECT_EQ(parsed(row.input, step), row.expected) << row.input << " by " << step;
@@ -83,7 +83,7 @@ TEST(resp_parser, commands_are_understood_however_they_are_cut) {
   }
 }
 
-TEST(resp_parser, a_line_has_a_bound_and_so_has_a_command) {
+TEST(resp_parser, lines_and_commands_have_size_limits) {
   const Parser::Bounds small{.request_bytes = 64, .inline_bytes = 16, .arguments = 3};
   const Row rows[] = {
       {"set aaaaaaaaaaaaaaaaaaaaaaaaaa", "Protocol error: too big inline request"},
@@ -126,7 +126,7 @@ TEST(resp_parser, the_memory_for_many_arguments_is_freed_afterwards) {
   }
 }
 
-TEST(resp_parser, what_is_written_is_read_again_at_every_cut) {
+TEST(resp_parser, encoded_commands_round_trip_when_split_at_any_byte) {
   Prng random(testing::seed(7));
   for (int round = 0; round < 200; ++round) {
     std::string bytes;
@@ -178,7 +178,7 @@ TEST(resp_parser, damaged_and_arbitrary_bytes_do_no_harm) {
   }
 }
 
-TEST(resp_parser, an_integer_is_what_redis_takes_for_one) {
+TEST(resp_parser, integers_are_parsed_as_redis_parses_them) {
   const std::pair<std::string_view, bool> rows[] = {{"0", true},
                                                     {"-1", true},
                                                     {"9223372036854775807", true},
@@ -198,7 +198,7 @@ TEST(resp_parser, an_integer_is_what_redis_takes_for_one) {
   }
 }
 
-TEST(resp_reply, each_kind_in_both_protocols) {
+TEST(resp_reply, each_reply_type_is_encoded_in_resp2_and_resp3) {
   for (const int protocol : {2, 3}) {
     std::string out;
     Reply reply(out, protocol);

@@ -107,7 +107,7 @@ TEST_F(RespServer, a_pipeline_is_answered_in_its_order_and_in_one_write) {
   EXPECT_EQ(peer.wire().writes, 2u);
 }
 
-TEST_F(RespServer, many_in_flight_keep_their_places) {
+TEST_F(RespServer, replies_stay_in_order_when_commands_complete_out_of_order) {
   TestPeer peer(loop_, *server_);
   std::string asked;
   std::string expected;
@@ -124,7 +124,7 @@ TEST_F(RespServer, many_in_flight_keep_their_places) {
   EXPECT_EQ(peer.hear(), expected);
 }
 
-TEST_F(RespServer, a_long_pipeline_lets_others_have_their_turn) {
+TEST_F(RespServer, a_long_pipeline_yields_to_other_connections) {
   TestPeer busy(loop_, *server_);
   TestPeer other(loop_, *server_);
   std::string asked;
@@ -143,7 +143,7 @@ TEST_F(RespServer, a_long_pipeline_lets_others_have_their_turn) {
   EXPECT_EQ(busy.hear(), expected);
 }
 
-TEST_F(RespServer, what_has_to_wait_is_offered_again) {
+TEST_F(RespServer, a_deferred_command_is_dispatched_again_after_earlier_replies) {
   TestPeer peer(loop_, *server_);
   EXPECT_EQ(peer.ask("later x\r\nwait\r\nlater y\r\nwait\r\n"), "");
   EXPECT_EQ(held_.size(), 1u);
@@ -153,7 +153,7 @@ TEST_F(RespServer, what_has_to_wait_is_offered_again) {
   EXPECT_EQ(peer.hear(), "+y\r\n+wait\r\n");
 }
 
-TEST_F(RespServer, who_does_not_read_is_not_read_and_then_cut_off) {
+TEST_F(RespServer, a_client_that_does_not_read_gets_backpressure_and_is_then_disconnected) {
   TestPeer peer(loop_, *server_);
   peer.set_reading(false);
   std::string asked;
@@ -192,13 +192,13 @@ TEST_F(RespServer, a_pipeline_is_taken_whole_although_its_replies_are_not_read_y
   EXPECT_EQ(peer.hear().size(), 50u * 600'003);
 }
 
-TEST_F(RespServer, replies_that_come_behind_the_last_piece_of_a_long_one_are_sent) {
+TEST_F(RespServer, replies_queued_behind_the_last_chunk_of_a_long_reply_are_sent) {
   TestPeer peer(loop_, *server_);
   peer.take_at_once();
   EXPECT_EQ(peer.ask("big\r\nbig\r\nbig\r\n").size(), 3u * 600'003);
 }
 
-TEST_F(RespServer, a_long_reply_counts_before_it_is_made) {
+TEST_F(RespServer, a_long_reply_counts_against_the_output_budget_before_it_is_built) {
   TestPeer peer(loop_, *server_);
   peer.say("later a\r\nmuch b\r\nlater c\r\nmuch d\r\n");
   EXPECT_EQ(held_.size(), 2u);
@@ -211,7 +211,7 @@ TEST_F(RespServer, a_long_reply_counts_before_it_is_made) {
   EXPECT_EQ(peer.hear(), "+a\r\n+b\r\n+c\r\n+d\r\n");
 }
 
-TEST_F(RespServer, replies_that_wait_for_their_turn_count_too) {
+TEST_F(RespServer, replies_queued_behind_a_pending_reply_count_against_the_output_budget) {
   TestPeer peer(loop_, *server_);
   std::string asked = "later a\r\n";
   for (int i = 0; i < 10; ++i) {
@@ -223,7 +223,7 @@ TEST_F(RespServer, replies_that_wait_for_their_turn_count_too) {
   EXPECT_EQ(peer.hear().size(), 4u + 10 * 600'003);
 }
 
-TEST_F(RespServer, who_does_not_read_makes_room_for_who_does) {
+TEST_F(RespServer, a_client_that_does_not_read_is_dropped_to_free_memory_for_others) {
   ServerOptions options;
   options.output_bytes_max = 1'000'000;
   open(std::move(options));
@@ -269,7 +269,7 @@ TEST_F(RespServer, a_command_must_arrive_in_time_and_an_idle_connection_ends) {
   EXPECT_TRUE(idle.wire().closed);
 }
 
-TEST_F(RespServer, bytes_that_are_no_command_are_answered_and_end_the_connection) {
+TEST_F(RespServer, a_protocol_error_gets_a_reply_and_closes_the_connection) {
   TestPeer peer(loop_, *server_);
   EXPECT_EQ(peer.ask("later x\r\n*1\r\n:1\r\n"), "");
   release("x");
@@ -289,7 +289,7 @@ TEST_F(RespServer, a_request_over_the_bound_is_refused) {
             "-ERR Protocol error: the request is over 100000 bytes\r\n");
 }
 
-TEST_F(RespServer, unfinished_commands_have_a_budget_together) {
+TEST_F(RespServer, incomplete_commands_share_one_memory_budget) {
   ServerOptions options;
   options.input_bytes_max = 200'000;  // too small for a 150,000-byte buffer to double
   open(std::move(options));
@@ -306,7 +306,7 @@ TEST_F(RespServer, unfinished_commands_have_a_budget_together) {
   EXPECT_EQ(third.ask(half), "") << "there is room again";
 }
 
-TEST_F(RespServer, the_places_of_many_arguments_count_and_are_given_back) {
+TEST_F(RespServer, the_argument_array_counts_against_the_input_budget_and_is_released) {
   ServerOptions options;
   options.input_bytes_max = 600'000;
   open(std::move(options));
@@ -324,7 +324,7 @@ TEST_F(RespServer, the_places_of_many_arguments_count_and_are_given_back) {
   EXPECT_TRUE(peer.ask(command(60'000)).starts_with("-BUSY "));
 }
 
-TEST_F(RespServer, too_many_connections_are_refused_in_words) {
+TEST_F(RespServer, a_connection_over_the_limit_gets_an_error) {
   TestPeer one(loop_, *server_);
   TestPeer two(loop_, *server_);
   TestPeer three(loop_, *server_);
@@ -338,7 +338,7 @@ TEST_F(RespServer, too_many_connections_are_refused_in_words) {
   EXPECT_EQ(five.ask("a\r\n"), "+a\r\n");
 }
 
-TEST_F(RespServer, who_hangs_up_still_gets_what_was_asked) {
+TEST_F(RespServer, a_client_that_half_closes_still_gets_its_replies) {
   TestPeer peer(loop_, *server_);
   peer.say("later x\r\n");
   peer.hang_up();
@@ -348,7 +348,7 @@ TEST_F(RespServer, who_hangs_up_still_gets_what_was_asked) {
   EXPECT_TRUE(peer.wire().closed);
 }
 
-TEST_F(RespServer, who_hangs_up_behind_a_command_that_is_held_is_noticed) {
+TEST_F(RespServer, a_disconnect_is_detected_while_a_command_is_deferred) {
   TestPeer peer(loop_, *server_);
   EXPECT_EQ(peer.ask("later x\r\nwait\r\n"), "");
   sweep();
@@ -361,7 +361,7 @@ TEST_F(RespServer, who_hangs_up_behind_a_command_that_is_held_is_noticed) {
   EXPECT_EQ(peer.hear(), "+x\r\n+wait\r\n");
 }
 
-TEST_F(RespServer, an_answer_to_nobody_is_dropped) {
+TEST_F(RespServer, a_reply_to_a_closed_connection_is_dropped) {
   TestPeer peer(loop_, *server_);
   peer.say("later x\r\n");
   server_->all().front()->close();
@@ -382,20 +382,20 @@ TEST_F(RespServer, only_the_first_reply_to_a_command_counts) {
   EXPECT_EQ(peer.hear(), "+x\r\n+first\r\n");
 }
 
-TEST_F(RespServer, an_end_comes_after_the_answer) {
+TEST_F(RespServer, a_command_that_closes_the_connection_gets_its_reply_first) {
   TestPeer peer(loop_, *server_);
   EXPECT_EQ(peer.ask("a\r\nend\r\nb\r\n"), "+a\r\n+end\r\n");
   EXPECT_TRUE(peer.wire().finished);
 }
 
-TEST_F(RespServer, a_muted_connection_says_nothing_and_keeps_its_places) {
+TEST_F(RespServer, a_muted_connection_drops_replies_and_keeps_later_ones_in_order) {
   TestPeer peer(loop_, *server_);
   EXPECT_EQ(peer.ask("a\r\nmute\r\nb\r\nlater x\r\nunmute\r\nc\r\n"), "+a\r\n");
   release("x");
   EXPECT_EQ(peer.hear(), "+unmute\r\n+c\r\n");
 }
 
-TEST_F(RespServer, a_server_that_ends_in_the_midst_of_a_turn_leaves_nothing_behind) {
+TEST_F(RespServer, a_server_destroyed_during_a_loop_iteration_leaves_no_callback_behind) {
   auto kept = std::make_shared<int>();
   const std::weak_ptr<int> left = kept;
   ServerOptions options;
@@ -410,7 +410,7 @@ TEST_F(RespServer, a_server_that_ends_in_the_midst_of_a_turn_leaves_nothing_behi
   EXPECT_TRUE(left.expired());
 }
 
-TEST_F(RespServer, a_drain_waits_for_what_is_in_flight) {
+TEST_F(RespServer, draining_waits_for_the_commands_in_flight) {
   TestPeer busy(loop_, *server_);
   TestPeer idle(loop_, *server_);
   busy.say("later x\r\n");

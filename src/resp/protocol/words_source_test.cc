@@ -30,7 +30,7 @@ Status read_route(std::vector<std::string_view> words, Route& route) {
   return read_words(words, route);
 }
 
-TEST(words_source, an_item_that_is_a_struct_begins_with_the_number_of_its_words) {
+TEST(words_source, a_struct_item_begins_with_its_argument_count) {
   Route route;
   EXPECT_EQ(read_route({"STOP", "5", "a", "LINE", "1", "LINE", "2", "LOOPS", "STOP", "1", "loops"},
                        route),
@@ -39,7 +39,7 @@ TEST(words_source, an_item_that_is_a_struct_begins_with_the_number_of_its_words)
   EXPECT_TRUE(route.loops);
 }
 
-TEST(words_source, a_wrong_number_of_words_is_refused) {
+TEST(words_source, a_wrong_argument_count_is_refused) {
   const std::vector<std::string_view> wrong[] = {{"STOP"},
                                                  {"STOP", "a"},
                                                  {"STOP", "2", "a"},

@@ -65,7 +65,7 @@ TEST_F(SubscriberTest, buffered_messages_count_as_unread) {
   EXPECT_FALSE(send("x", 4, large));
 }
 
-TEST(subscribers, the_patterns_of_a_node_are_limited_because_each_message_meets_all) {
+TEST(subscribers, patterns_per_node_are_limited_because_each_message_is_matched_against_all) {
   Rig rig;
   std::vector<std::string> words = {"PSUBSCRIBE"};
   for (int pattern = 0; pattern <= 10'000; ++pattern) {
@@ -113,7 +113,7 @@ TEST(subscribers, the_feed_yields_after_a_message_that_took_long) {
   EXPECT_EQ(listener.messages, 3);
 }
 
-TEST(subscribers, a_node_that_stops_disconnects_them_and_removes_their_rows) {
+TEST(subscribers, a_stopping_node_disconnects_subscribers_and_removes_their_subscriptions) {
   Rig rig;
   rig.ask("SUBSCRIBE x");
   rig.run();
@@ -124,7 +124,7 @@ TEST(subscribers, a_node_that_stops_disconnects_them_and_removes_their_rows) {
   EXPECT_EQ(rig.ask("PUBLISH x 1", "b"), ":0\r\n");
 }
 
-TEST(subscribers, they_are_disconnected_if_the_node_cannot_renew_their_rows) {
+TEST(subscribers, subscribers_are_disconnected_if_the_node_cannot_renew_their_subscriptions) {
   Rig rig;
   size_t dropped = 0;
   rig.context().on_subscribers_dropped = [&](size_t count, std::string_view) { dropped += count; };

@@ -52,7 +52,7 @@ TEST_F(TrackerTest, a_resp2_client_gets_no_push_that_it_would_take_for_a_reply) 
   EXPECT_EQ(flush(), "");
 }
 
-TEST_F(TrackerTest, a_lost_target_is_reported_once) {
+TEST_F(TrackerTest, a_lost_redirect_target_is_reported_once) {
   tracker_.set_options({.redirect = 9});
   tracker_.invalidate_all();
   EXPECT_EQ(flush(), ">2\r\n$21\r\ntracking-redir-broken\r\n:9\r\n");
@@ -60,7 +60,7 @@ TEST_F(TrackerTest, a_lost_target_is_reported_once) {
   EXPECT_EQ(flush(), "");
 }
 
-TEST_F(TrackerTest, a_read_is_tracked_if_it_is_unclear_whether_client_caching_meant_it) {
+TEST_F(TrackerTest, a_read_is_tracked_if_it_is_unclear_whether_client_caching_applies_to_it) {
   tracker_.set_options({.mode = Tracker::Mode::kOptIn});
   EXPECT_FALSE(tracker_.tracks(1));
   tracker_.set_caching(2);

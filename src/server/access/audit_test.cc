@@ -53,7 +53,7 @@ class AuditTest : public ::testing::Test {
   std::string directory_;
 };
 
-TEST_F(AuditTest, lines_are_chained_over_restarts) {
+TEST_F(AuditTest, the_hash_chain_continues_across_restarts) {
   fill();
   const auto report = verify_audit(text());
   ASSERT_TRUE(report.ok()) << report.status().message();
@@ -62,7 +62,7 @@ TEST_F(AuditTest, lines_are_chained_over_restarts) {
   EXPECT_EQ(report->chain(), open()->chain());
 }
 
-TEST_F(AuditTest, any_changed_byte_shows) {
+TEST_F(AuditTest, any_changed_byte_is_detected) {
   fill();
   const std::string good = text();
   for (size_t at = 0; at < good.size(); ++at) {
@@ -72,7 +72,7 @@ TEST_F(AuditTest, any_changed_byte_shows) {
   }
 }
 
-TEST_F(AuditTest, a_line_taken_out_or_moved_shows) {
+TEST_F(AuditTest, a_removed_or_moved_line_is_detected) {
   fill();
   const std::string good = text();
   const size_t first = good.find('\n') + 1;
@@ -85,7 +85,7 @@ TEST_F(AuditTest, a_line_taken_out_or_moved_shows) {
   EXPECT_TRUE(verify_audit(good.substr(0, second)).ok()) << "a cut end is not seen by itself";
 }
 
-TEST_F(AuditTest, a_beginning_that_was_cut_off_shows) {
+TEST_F(AuditTest, a_missing_beginning_is_detected) {
   fill();
   const std::string good = text();
   const std::string rest = good.substr(good.find('\n') + 1);
@@ -95,7 +95,7 @@ TEST_F(AuditTest, a_beginning_that_was_cut_off_shows) {
   EXPECT_FALSE(verify_audit("").ok()) << "all of it was cut off";
 }
 
-TEST_F(AuditTest, what_goes_on_from_a_chain_that_is_known_is_whole) {
+TEST_F(AuditTest, a_log_that_continues_a_known_chain_hash_is_valid) {
   fill();
   const std::string good = text();
   const size_t first = good.find('\n') + 1;
@@ -107,7 +107,7 @@ TEST_F(AuditTest, what_goes_on_from_a_chain_that_is_known_is_whole) {
   EXPECT_FALSE(verify_audit(good.substr(second), {.before = chain, .within = ""}).ok());
 }
 
-TEST_F(AuditTest, an_end_that_was_cut_off_shows_to_who_knows_a_later_chain) {
+TEST_F(AuditTest, a_truncated_end_is_detected_given_a_later_chain_hash) {
   fill();
   const std::string good = text();
   const std::string chain = verify_audit(good)->chain();
@@ -117,7 +117,7 @@ TEST_F(AuditTest, an_end_that_was_cut_off_shows_to_who_knows_a_later_chain) {
   EXPECT_FALSE(verify_audit(cut, {.before = "", .within = chain}).ok());
 }
 
-TEST_F(AuditTest, the_chain_goes_on_over_files_whatever_comes_between_them) {
+TEST_F(AuditTest, the_hash_chain_continues_across_files_despite_interruptions) {
   fill();
   // Simulate a crash after the old file was rotated, but before the new one got its first line.
   std::filesystem::rename(directory_ + "/audit.log", directory_ + "/audit-3.log");
@@ -140,7 +140,7 @@ class FastClock : public env::Clock {
   int64_t seconds = 1;
 };
 
-TEST_F(AuditTest, a_full_file_is_followed_by_another_in_the_middle_of_a_flood) {
+TEST_F(AuditTest, a_full_file_is_rotated_during_a_flood_of_events) {
   FastClock clock;
   const std::string rude(1'000, '\x01');  // six times as long in JSON
   {
@@ -160,7 +160,7 @@ TEST_F(AuditTest, a_full_file_is_followed_by_another_in_the_middle_of_a_flood) {
   EXPECT_EQ(Audit::open(clock, directory_, 7).status(), Status::success()) << "after a long line";
 }
 
-TEST_F(AuditTest, who_knocks_keeps_no_deed_out) {
+TEST_F(AuditTest, a_flood_of_refused_requests_does_not_keep_an_action_out_of_the_log) {
   FastClock clock;
   const std::unique_ptr<Audit> audit = Audit::open(clock, directory_, 7).value();
   for (int i = 0; i < 1'000; ++i) {
@@ -199,13 +199,13 @@ TEST_F(AuditTest, a_half_written_line_is_dropped_at_open) {
   EXPECT_EQ(report->last(), 4u);
 }
 
-TEST_F(AuditTest, a_file_that_is_no_audit_log_is_not_added_to) {
+TEST_F(AuditTest, a_file_that_is_not_an_audit_log_is_not_appended_to) {
   store("what is this\n");
   EXPECT_EQ(Audit::open(clock_, directory_, 7).status().code(), Code::kCorrupted);
   EXPECT_EQ(text(), "what is this\n");
 }
 
-TEST_F(AuditTest, a_flood_is_counted_and_not_written) {
+TEST_F(AuditTest, events_over_the_rate_limit_are_counted_and_not_written) {
   const auto audit = open();
   for (int i = 0; i < 5'000; ++i) {
     audit->note({"", "127.0.0.1:9", "GET /", "401", true});

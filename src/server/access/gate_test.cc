@@ -38,7 +38,7 @@ TEST(Gate, a_scope_that_does_not_exist_grants_nothing) {
   EXPECT_FALSE(ada->may(rights::kRead, {kKv, 1}, "app/1"));
 }
 
-TEST(Gate, a_star_is_every_scope) {
+TEST(Gate, a_wildcard_matches_every_scope) {
   const CallerRef ada = caller_in("*");
   EXPECT_TRUE(ada->may(rights::kRead, {kKv, Caller::kDefaultScope}, "app/1"));
   EXPECT_TRUE(ada->may(rights::kRead, {kKv, 7}, "app/1"));

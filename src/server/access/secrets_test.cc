@@ -8,7 +8,7 @@
 namespace quorate::server {
 namespace {
 
-TEST(secrets, a_password_fits_its_own_hash_only) {
+TEST(secrets, a_password_matches_only_its_own_hash) {
   const Result<std::string> hash = hash_password("correct horse");
   ASSERT_TRUE(hash.ok());
   EXPECT_TRUE(password_matches("correct horse", *hash));
@@ -17,7 +17,7 @@ TEST(secrets, a_password_fits_its_own_hash_only) {
   EXPECT_NE(*hash, *hash_password("correct horse")) << "each has a salt of its own";
 }
 
-TEST(secrets, a_hash_that_cannot_be_read_fits_nothing) {
+TEST(secrets, a_malformed_hash_matches_no_password) {
   for (const std::string_view hash :
        {"", "scrypt", "scrypt$14$8$1$AA==$AA==", "scrypt$99$8$1$AAAA$AAAA",
         "md5$1$1$1$AA==$AA==", "scrypt$14$8$1$!$!", "scrypt$-1$8$1$AA==$AA=="}) {
@@ -25,7 +25,7 @@ TEST(secrets, a_hash_that_cannot_be_read_fits_nothing) {
   }
 }
 
-TEST(secrets, known_answers) {
+TEST(secrets, hashes_match_known_test_vectors) {
   EXPECT_EQ(hex(sha256("abc")), "ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad");
   EXPECT_TRUE(equal_in_constant_time("ab", "ab"));
   EXPECT_FALSE(equal_in_constant_time("ab", "ac"));

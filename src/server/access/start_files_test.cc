@@ -35,13 +35,13 @@ class Files : public ::testing::Test {
   std::string folder_;
 };
 
-TEST_F(Files, what_a_server_would_start_with_is_right) {
+TEST_F(Files, valid_startup_files_pass_the_check) {
   EXPECT_EQ(check_files(whole()).message(), "");
   EXPECT_TRUE(check_files({.data = folder_}).ok());
   EXPECT_FALSE(std::filesystem::exists(folder_ + "/new")) << "a check makes nothing";
 }
 
-TEST_F(Files, each_that_is_wrong_is_named) {
+TEST_F(Files, each_invalid_file_is_named_in_the_error) {
   StartFiles files = whole();
   files.key = folder_ + "/node-2.key";
   EXPECT_NE(check_files(files).message().find("tls: "), std::string::npos);
@@ -75,7 +75,7 @@ TEST_F(Files, a_certificate_of_another_node_or_authority_is_refused) {
   EXPECT_NE(check_files(files).message().find("purpose"), std::string::npos);
 }
 
-TEST_F(Files, all_that_is_wrong_is_told_at_once) {
+TEST_F(Files, all_errors_are_reported_together) {
   StartFiles files = whole();
   files.data = folder_ + "/token";
   files.authority = folder_ + "/none.pem";

@@ -29,7 +29,7 @@ TEST(meter, each_command_belongs_to_a_service_or_to_none) {
   EXPECT_FALSE(traffic_of_command("client|list").has_value());
 }
 
-TEST(meter, it_tells_requests_per_second_and_the_latency_of_the_last_ten) {
+TEST(meter, reports_requests_per_second_and_the_latency_of_the_last_ten_seconds) {
   Metrics metrics;
   Histogram& gets = metrics.histogram("quorate_http_request_seconds", "", Unit::kNanos,
                                       {{"route", "GET /v1/kv/{key...}"}});
@@ -75,7 +75,7 @@ NodeSample sample_of(uint32_t node, uint64_t requests, uint64_t nanos) {
   return sample;
 }
 
-TEST(sample, it_survives_the_trip_and_damaged_bytes_are_refused) {
+TEST(sample, round_trips_and_damaged_bytes_are_refused) {
   NodeSample sample = sample_of(2, 500, 2'000'000);
   sample.lags = {{NodeId(3), Duration::millis(1'500), {GroupId(1), GroupId(7)}}};
   sample.events = {{.number = 4,
@@ -109,7 +109,7 @@ TEST(sample, it_survives_the_trip_and_damaged_bytes_are_refused) {
   }
 }
 
-TEST(cluster_view, it_adds_up_what_the_nodes_say) {
+TEST(cluster_view, sums_the_samples_of_all_nodes) {
   http::ClusterStatus status;
   status.node = NodeId(1);
   for (uint32_t id = 1; id <= 3; ++id) {
@@ -145,7 +145,7 @@ TEST(cluster_view, it_adds_up_what_the_nodes_say) {
   EXPECT_EQ(view.values(status)["services.keys.rate"], "100") << "node 1 was not heard for long";
 }
 
-TEST(cluster_view, many_groups_share_cells) {
+TEST(cluster_view, groups_share_display_cells_if_there_are_many) {
   http::ClusterStatus status;
   status.nodes.emplace_back().id = NodeId(1);
   for (uint32_t id = 0; id < 1'000; ++id) {
@@ -169,7 +169,7 @@ std::string text_of(const History& history, int64_t after) {
   return text;
 }
 
-TEST(history, seconds_and_minutes_with_gaps) {
+TEST(history, keeps_samples_per_second_and_per_minute_including_gaps) {
   History history;
   const auto add = [&history](int64_t second, uint32_t requests, uint32_t p99) {
     TrafficPoints points;
@@ -193,7 +193,7 @@ TEST(history, seconds_and_minutes_with_gaps) {
       << "besides the step and the end";
 }
 
-TEST(event_log, it_keeps_the_order_of_time_and_the_last_thousand) {
+TEST(event_log, keeps_the_last_thousand_events_in_time_order) {
   EventLog log;
   for (int64_t n = 0; n < 1'500; ++n) {
     (void)log.add({.title = std::to_string(n)}, NodeId(1), Stamp::from_millis(2 * n));

@@ -8,7 +8,7 @@ namespace {
 
 Instant at(int64_t seconds) { return Instant() + Duration::seconds(seconds); }
 
-TEST(lag_watch, a_follower_that_lacks_the_newest_only_is_not_behind) {
+TEST(lag_watch, a_follower_that_lacks_only_the_newest_entries_is_not_lagging) {
   LagWatch watch;
   for (int64_t second = 1; second < 5; ++second) {
     watch.begin(at(second));
@@ -17,7 +17,7 @@ TEST(lag_watch, a_follower_that_lacks_the_newest_only_is_not_behind) {
   }
 }
 
-TEST(lag_watch, it_is_behind_until_it_has_what_it_lacked) {
+TEST(lag_watch, a_follower_lags_until_it_has_the_entries_that_it_lacked) {
   LagWatch watch;
   const auto observe = [&](int64_t second, uint64_t match, uint64_t last) {
     watch.begin(at(second));
@@ -33,7 +33,7 @@ TEST(lag_watch, it_is_behind_until_it_has_what_it_lacked) {
   EXPECT_EQ(observe(8, 60, 60), Duration());
 }
 
-TEST(lag_watch, whom_nobody_looks_at_is_forgotten) {
+TEST(lag_watch, a_follower_that_is_no_longer_observed_is_forgotten) {
   LagWatch watch;
   watch.begin(at(1));
   watch.observe(GroupId(1), NodeId(2), Index(1), Index(9));

@@ -68,7 +68,7 @@ TEST_F(CachesTest, a_value_is_stored_read_and_deleted) {
   EXPECT_EQ(get("a", "nowhere"), "not_found");
 }
 
-TEST_F(CachesTest, compare_and_swap_goes_by_the_version) {
+TEST_F(CachesTest, compare_and_swap_compares_the_version) {
   const auto cas = [this](std::string_view value, uint64_t version) {
     return ask(Cas{"default", "a", value, version},
                [](const Swapped& swapped) { return std::to_string(swapped.version); });
@@ -80,7 +80,7 @@ TEST_F(CachesTest, compare_and_swap_goes_by_the_version) {
   EXPECT_EQ(get("a"), "2");
 }
 
-TEST_F(CachesTest, a_version_does_not_come_back_after_a_deletion_or_an_expiry) {
+TEST_F(CachesTest, a_version_is_not_reused_after_a_deletion_or_an_expiry) {
   const auto swaps = [this](const std::string& version) {
     return ask(Cas{"default", "a", "stale", std::stoull(version)},
                [](const Swapped& it) { return std::string(it.swapped ? "swapped" : "refused"); });
@@ -115,7 +115,7 @@ TEST_F(CachesTest, many_keys_are_compared_and_swapped_one_by_one) {
   EXPECT_EQ(get("c"), "2");
 }
 
-TEST_F(CachesTest, many_keys_are_in_many_groups) {
+TEST_F(CachesTest, a_batch_of_keys_may_span_many_groups) {
   PutMany many{"default", {}};
   std::vector<std::string> keys;
   for (int key = 0; key < 50; ++key) {
@@ -161,7 +161,7 @@ TEST_F(CachesTest, a_client_may_wait_before_its_node_knows_the_region) {
   EXPECT_EQ(other.waiting(), 0u);
 }
 
-TEST_F(CachesTest, a_write_since_load_ends_the_right_to_store) {
+TEST_F(CachesTest, a_loaded_value_is_refused_if_the_key_was_written_during_the_load) {
   EXPECT_EQ(load("a"), "load");
   EXPECT_EQ(count(Delete{"default", {"a"}}), "1");
   EXPECT_EQ(store("a", "old", number), "precondition_failed");
@@ -171,7 +171,7 @@ TEST_F(CachesTest, a_write_since_load_ends_the_right_to_store) {
   EXPECT_EQ(get("b"), "new");
 }
 
-TEST_F(CachesTest, after_the_lease_another_client_loads) {
+TEST_F(CachesTest, another_client_loads_the_value_after_the_load_lease_expires) {
   EXPECT_EQ(load("a", Duration::seconds(5)), "load");
   const LoadNumber first = number;
   cluster.now = cluster.now + Duration::seconds(6);
@@ -180,7 +180,7 @@ TEST_F(CachesTest, after_the_lease_another_client_loads) {
   EXPECT_EQ(store("a", "new", number), "stored");
 }
 
-TEST_F(CachesTest, a_region_has_settings) {
+TEST_F(CachesTest, the_settings_of_a_cache_region_can_be_changed_and_read) {
   const auto created = [](const Configured& configured) {
     return std::string(configured.created ? "created" : "changed");
   };
@@ -239,7 +239,7 @@ TEST_F(CachesTest, a_caller_needs_the_rights_over_the_keys) {
   EXPECT_EQ(code_of(Configure{.region = "default"}), Code::kPermissionDenied);
 }
 
-TEST_F(CachesTest, the_administrator_of_a_prefix_may_not_change_a_region_whose_name_has_it) {
+TEST_F(CachesTest, the_admin_of_a_key_prefix_may_not_change_a_region_with_a_matching_name) {
   const Caller some("bill", {{.prefix = "bill", .rights = rights::kAll}});
   const Caller all("ops", {{.prefix = "", .rights = rights::kAll}});
   EXPECT_FALSE(permit(&some, ServiceId::kCache, Configure{.region = "billing"}).ok());

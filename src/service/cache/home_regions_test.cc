@@ -98,7 +98,7 @@ class AtHome : public ::testing::Test {
   LoadNumber number;
 };
 
-TEST_F(AtHome, a_batch_that_was_written_in_part_was_not_refused) {
+TEST_F(AtHome, a_partly_written_batch_is_not_reported_as_refused) {
   const auto put_many = [this] {
     return ask(PutMany{"redis", {{"a", "1", {}}, {"b", "2", {}}}},
                [](const Counted& counted) { return std::to_string(counted.count); });
@@ -125,7 +125,7 @@ TEST_F(AtHome, values_that_are_too_much_for_a_response_are_refused) {
   }
 }
 
-TEST_F(AtHome, all_verbs_work_the_same_in_each_region) {
+TEST_F(AtHome, all_operations_behave_the_same_in_each_kind_of_cache_region) {
   for (const char* const region : {"plain", "redis", "later"}) {
     SCOPED_TRACE(region);
     EXPECT_EQ(get(region), "not_found");
@@ -153,7 +153,7 @@ TEST_F(AtHome, all_verbs_work_the_same_in_each_region) {
   }
 }
 
-TEST_F(AtHome, many_keys_and_a_prefix) {
+TEST_F(AtHome, batch_and_prefix_operations_work) {
   for (const char* const region : {"plain", "redis", "later"}) {
     const auto count = [](const Counted& counted) { return std::to_string(counted.count); };
     EXPECT_EQ(ask(PutMany{region, {{"a1", "1", {}}, {"a2", "2", {}}, {"b", "3", {}}}}, count), "3");
@@ -218,7 +218,7 @@ TEST_F(AtHome, a_write_with_an_idempotency_key_is_done_once) {
   }
 }
 
-TEST_F(AtHome, a_write_that_failed_is_tried_again_under_its_idempotency_key) {
+TEST_F(AtHome, a_failed_write_can_be_retried_with_the_same_idempotency_key) {
   const CallOptions options{.key = CommandKey::of("first")};
   const auto stored = [](const Written&) { return std::string("stored"); };
   redis.is_gone = true;
@@ -259,7 +259,7 @@ TEST_F(AtHome, a_new_leader_refuses_a_retry_that_its_predecessor_may_have_applie
   }
 }
 
-TEST_F(AtHome, a_new_leader_has_nothing_without_a_store) {
+TEST_F(AtHome, a_new_leader_starts_empty_if_there_is_no_backing_store) {
   EXPECT_EQ(put("plain", "1"), "stored");
   EXPECT_EQ(put("redis", "1"), "stored");
   front.elect();
@@ -267,7 +267,7 @@ TEST_F(AtHome, a_new_leader_has_nothing_without_a_store) {
   EXPECT_EQ(get("redis"), "1");
 }
 
-TEST_F(AtHome, a_store_that_is_down_stops_misses_and_writes_only) {
+TEST_F(AtHome, an_outage_of_the_backing_store_fails_only_misses_and_writes) {
   EXPECT_EQ(put("redis", "1"), "stored");
   EXPECT_EQ(put("redis", "2", "other"), "stored");
   redis.is_down = true;
@@ -307,7 +307,7 @@ TEST_F(AtHome, reads_wait_while_the_store_is_written) {
 }
 
 // A node starts a write to the store, is suspended until its claim has expired, and then resumes.
-TEST_F(AtHome, a_write_that_comes_late_changes_nothing) {
+TEST_F(AtHome, a_delayed_write_to_the_backing_store_changes_nothing) {
   redis.holds = true;
   std::string first;
   caches.call(Put{"redis", "k", "old"}, {}, [&](const Result<Written>& answer, const Origin&) {
@@ -325,7 +325,7 @@ TEST_F(AtHome, a_write_that_comes_late_changes_nothing) {
 }
 
 // Two nodes access different keys, and the later access reaches the store first.
-TEST_F(AtHome, an_access_that_others_have_overtaken_is_repeated) {
+TEST_F(AtHome, a_backing_store_access_that_was_overtaken_is_retried) {
   redis.has_one_fence = true;
   redis.holds = true;
   std::string first;
@@ -348,7 +348,7 @@ TEST_F(AtHome, an_access_that_others_have_overtaken_is_repeated) {
   EXPECT_EQ(get("redis", "none"), "unavailable");
 }
 
-TEST_F(AtHome, a_node_that_stops_saves_at_once_and_knows_when_it_is_done) {
+TEST_F(AtHome, a_stopping_node_flushes_dirty_values_at_once_and_reports_completion) {
   size_t wakes = 0;
   caches.on_wait([&wakes] { ++wakes; });
   EXPECT_EQ(put("later", "v"), "stored");
@@ -410,7 +410,7 @@ TEST_F(AtHome, write_back_saves_after_its_delay) {
   EXPECT_EQ(get("later"), "not_found");
 }
 
-TEST_F(AtHome, a_leader_that_steps_down_saves_what_it_has) {
+TEST_F(AtHome, a_leader_that_steps_down_flushes_its_dirty_values) {
   EXPECT_EQ(put("later", "1"), "stored");
   front.elect();
   caches.poll(polled);
@@ -419,7 +419,7 @@ TEST_F(AtHome, a_leader_that_steps_down_saves_what_it_has) {
 
 // The old leader was partitioned, and returns after the new one has served reads without its
 // writes.
-TEST_F(AtHome, what_was_given_up_as_lost_does_not_come_back) {
+TEST_F(AtHome, a_value_that_was_reported_as_lost_does_not_reappear) {
   EXPECT_EQ(put("later", "1"), "stored");
   front.elect();
   EXPECT_EQ(get("later"), "not_found");
@@ -430,7 +430,7 @@ TEST_F(AtHome, what_was_given_up_as_lost_does_not_come_back) {
   EXPECT_EQ(front.store().lost_writes(), 1u);
 }
 
-TEST_F(AtHome, a_removal_of_settings_saves_first_and_nothing_afterwards) {
+TEST_F(AtHome, removing_a_region_flushes_its_dirty_values_first_and_none_afterwards) {
   EXPECT_EQ(put("later", "old"), "stored");
   EXPECT_EQ(drop("later"), "removed");
   EXPECT_EQ(get("later"), "old");
@@ -439,7 +439,7 @@ TEST_F(AtHome, a_removal_of_settings_saves_first_and_nothing_afterwards) {
   EXPECT_EQ(get("later"), "new");
 }
 
-TEST_F(AtHome, values_do_not_outlive_their_settings) {
+TEST_F(AtHome, values_are_dropped_with_the_settings_of_their_region) {
   EXPECT_EQ(put("plain", "old"), "stored");
   EXPECT_EQ(drop("plain"), "removed");
   EXPECT_EQ(put("plain", "new"), "stored");
@@ -447,7 +447,7 @@ TEST_F(AtHome, values_do_not_outlive_their_settings) {
   EXPECT_EQ(get("plain"), "not_found");
 }
 
-TEST_F(AtHome, a_node_with_outdated_settings_is_refused_once_and_then_is_right) {
+TEST_F(AtHome, a_node_with_outdated_settings_is_refused_once_and_then_refreshes_them) {
   const std::vector<std::function<std::string()>> requests = {
       [this] { return get("moved"); }, [this] { return put("moved", "new"); },
       [this] { return load("moved"); },
@@ -476,7 +476,7 @@ TEST_F(AtHome, a_node_with_outdated_settings_is_refused_once_and_then_is_right) 
   }
 }
 
-TEST_F(AtHome, any_node_finishes_a_change_that_was_cut_off) {
+TEST_F(AtHome, any_node_completes_an_interrupted_change_of_settings) {
   const Status down(Code::kUnavailable, "down");
   for (uint32_t group = 1; group <= kv::kGroups; ++group) {
     cluster.weather[GroupId(group)] = down;
@@ -511,7 +511,7 @@ TEST_F(AtHome, a_store_that_refuses_values_is_reported_and_gets_no_more) {
   EXPECT_EQ(front.store().lost_writes(), 0u);
 }
 
-TEST_F(AtHome, only_force_removes_settings_whose_values_cannot_be_saved) {
+TEST_F(AtHome, a_region_whose_values_cannot_be_saved_is_removed_only_by_force) {
   EXPECT_EQ(configure({.region = "both",
                        .backing = BackingKind::kRedis,
                        .redis = kServer,
@@ -525,7 +525,7 @@ TEST_F(AtHome, only_force_removes_settings_whose_values_cannot_be_saved) {
   EXPECT_FALSE(front.store().has_unsaved());
 }
 
-TEST_F(AtHome, nobody_else_can_raise_the_fence_of_write_back_or_drop_its_keyspace) {
+TEST_F(AtHome, clients_cannot_raise_the_write_back_fence_or_drop_its_keyspace) {
   Status status;
   caches.keys().write(
       kv::Put{.key = "k"}, {.fence = {kv::kCacheFences, "any", Token(9)}},
@@ -544,12 +544,12 @@ TEST_F(AtHome, a_caller_that_may_only_write_cannot_read_by_loading) {
   EXPECT_EQ(ask(Load{"plain", "k"}, show, {.caller = &writer}), "permission_denied");
 }
 
-TEST_F(AtHome, the_password_of_a_server_may_change_but_not_the_server) {
+TEST_F(AtHome, the_password_of_a_backing_server_may_change_but_not_its_address) {
   EXPECT_EQ(configure({.region = "redis", .redis = "redis://:secret@localhost"}), "changed");
   EXPECT_EQ(configure({.region = "redis", .redis = "redis://localhost/1"}), "precondition_failed");
 }
 
-TEST_F(AtHome, settings_that_make_no_sense_are_refused) {
+TEST_F(AtHome, invalid_settings_are_refused) {
   EXPECT_EQ(configure({.region = "x", .backing = BackingKind::kRedis}), "invalid_argument");
   EXPECT_EQ(configure({.region = "x", .redis = kServer}), "invalid_argument");
   EXPECT_EQ(

@@ -45,7 +45,7 @@ std::string touched_by(const kv::Request& request) {
   return touched_by(kv::Command(kv::Operations(request).run()));
 }
 
-TEST(kv_rule, a_command_with_very_many_keys_touches_everything) {
+TEST(kv_invalidation, a_command_with_very_many_keys_invalidates_all_keys) {
   for (const size_t keys : {100'000u, 100'001u}) {
     std::vector<std::string_view> words(1 + keys, "a");
     words.front() = "DEL";
@@ -56,7 +56,7 @@ TEST(kv_rule, a_command_with_very_many_keys_touches_everything) {
   }
 }
 
-TEST(kv_rule, names_every_key_that_a_command_may_change) {
+TEST(kv_invalidation, names_every_key_that_a_command_may_change) {
   const kv::Put put{.keyspace = kSpace, .key = "a", .value = "1"};
   EXPECT_EQ(touched_by(put), "a");
   EXPECT_EQ(touched_by(kv::Delete{.keyspace = kSpace, .key = "b"}), "b");
@@ -82,13 +82,13 @@ TEST(kv_rule, names_every_key_that_a_command_may_change) {
   EXPECT_EQ(touched_by(kv::Fenced{.fence = {.lock = "l", .token = Token(1)}, .op = put}), "a");
 }
 
-TEST(kv_rule, takes_everything_where_the_keys_are_not_known) {
+TEST(kv_invalidation, a_command_with_unknown_keys_invalidates_all_keys) {
   EXPECT_EQ(touched_by(kv::DeleteRange{.keyspace = kSpace, .range = {"a", "b"}}), "everything");
   EXPECT_EQ(touched_by(kv::DropKeyspace{.keyspace = kSpace}), "everything");
   EXPECT_EQ(touched_by(kv::Cleanup{.limit = 1}), "everything");
 }
 
-TEST(kv_rule, keeps_a_get_until_its_key_ends) {
+TEST(kv_invalidation, a_get_is_cached_until_its_key_expires) {
   const auto machine = host<kv::State>();
   const Stamp now = Stamp::from_millis(1'000);
   const auto apply = [&](const kv::Command& command) {
@@ -150,7 +150,7 @@ class Cluster final : public Proposer, public coherence::Front {
   uint64_t index_ = 0;
 };
 
-TEST(reader, sends_reads_of_keys_through_the_front_and_nothing_else) {
+TEST(reader, only_linearizable_key_reads_go_through_the_cache) {
   Cluster cluster;
   Reader reader(cluster);
   reader.set_front(cluster);

@@ -74,7 +74,7 @@ TEST_F(LockApiTest, a_wait_ends_with_the_grant_and_not_before) {
   EXPECT_EQ(api.waiting(), 0u);
 }
 
-TEST_F(LockApiTest, there_is_nothing_to_poll_for_until_somebody_stands_in_a_queue) {
+TEST_F(LockApiTest, nothing_is_polled_while_no_client_waits) {
   size_t woken = 0;
   api.on_wait([&woken] { ++woken; });
   (void)wait("a", a);
@@ -105,7 +105,7 @@ TEST_F(LockApiTest, a_wait_is_polled_once_a_second_until_its_replica_is_removed)
   EXPECT_EQ(b, "token 2");
 }
 
-TEST_F(LockApiTest, a_caller_is_asked_before_anything_is_proposed) {
+TEST_F(LockApiTest, permissions_are_checked_before_anything_is_proposed) {
   const Caller nobody("nobody", {});
   Status said;
   const auto keep = [&said](const auto& answer, const Origin&) { said = answer.status(); };
@@ -121,7 +121,7 @@ TEST_F(LockApiTest, a_caller_is_asked_before_anything_is_proposed) {
   EXPECT_EQ(group.queries, 0u);
 }
 
-TEST_F(LockApiTest, a_grant_is_heard_when_the_replica_has_applied_it_without_a_poll) {
+TEST_F(LockApiTest, a_grant_is_delivered_without_polling_when_the_replica_applies_it) {
   (void)wait("a", a);
   (void)wait("b", b);
   std::string c;
@@ -138,7 +138,7 @@ TEST_F(LockApiTest, a_grant_is_heard_when_the_replica_has_applied_it_without_a_p
   EXPECT_EQ(group.queries, 0u);
 }
 
-TEST_F(LockApiTest, when_more_waits_ended_than_a_replica_remembers_all_are_looked_at) {
+TEST_F(LockApiTest, all_waits_are_checked_if_more_ended_than_the_replica_remembers) {
   (void)wait("a", a);
   (void)wait("b", b);
   group.tell();
@@ -153,7 +153,7 @@ TEST_F(LockApiTest, when_more_waits_ended_than_a_replica_remembers_all_are_looke
   EXPECT_EQ(b, "token 2");
 }
 
-TEST_F(LockApiTest, the_victim_of_a_deadlock_through_other_groups_is_told_the_cycle) {
+TEST_F(LockApiTest, the_victim_of_a_deadlock_across_groups_receives_the_cycle) {
   (void)wait("a", a);
   (void)wait("b", b);
   write(Resolve{who("b"), Ticket(3), "b waits for x of a, a waits for y of b"});
@@ -161,7 +161,7 @@ TEST_F(LockApiTest, the_victim_of_a_deadlock_through_other_groups_is_told_the_cy
   EXPECT_EQ(b, "deadlock: b waits for x of a, a waits for y of b");
 }
 
-TEST_F(LockApiTest, heartbeats_that_come_while_one_is_under_way_go_together) {
+TEST_F(LockApiTest, heartbeats_that_arrive_while_one_is_in_flight_are_batched) {
   (void)wait("a", a);
   group.holds_heartbeats = true;
   std::string said;
@@ -188,7 +188,7 @@ TEST_F(LockApiTest, heartbeats_that_come_while_one_is_under_way_go_together) {
   EXPECT_EQ(said, "a lives, b unavailable, a unavailable, c lease_lost, ");
 }
 
-TEST_F(LockApiTest, a_renewal_is_a_heartbeat_and_no_entry) {
+TEST_F(LockApiTest, a_renewal_is_a_heartbeat_and_writes_no_log_entry) {
   (void)wait("a", a);
   const Index before = group.index;
   Owned said;
@@ -203,7 +203,7 @@ TEST_F(LockApiTest, a_renewal_is_a_heartbeat_and_no_entry) {
   EXPECT_EQ(said.lease_end, group.now + Duration::seconds(5));
 }
 
-TEST_F(LockApiTest, a_replica_that_is_behind_does_not_call_a_wait_lost) {
+TEST_F(LockApiTest, a_lagging_replica_does_not_report_a_wait_as_lost) {
   (void)wait("a", a);
   (void)wait("b", b);
   release("a");
@@ -215,7 +215,7 @@ TEST_F(LockApiTest, a_replica_that_is_behind_does_not_call_a_wait_lost) {
   EXPECT_EQ(b, "token 2");
 }
 
-TEST_F(LockApiTest, without_a_replica_the_leader_is_asked_after_a_notice_and_once_a_second) {
+TEST_F(LockApiTest, a_node_without_a_replica_polls_the_leader_when_notified_and_each_second) {
   group.reads_here = group.owes_notification = false;
   (void)wait("a", a);
   (void)wait("b", b);
@@ -234,7 +234,7 @@ TEST_F(LockApiTest, without_a_replica_the_leader_is_asked_after_a_notice_and_onc
 }
 
 // This node was suspended for longer than the lease.
-TEST_F(LockApiTest, a_grant_that_is_told_after_its_lease_is_confirmed_first) {
+TEST_F(LockApiTest, a_grant_older_than_its_lease_is_confirmed_before_it_is_delivered) {
   (void)wait("a", a);
   (void)wait("b", b);
   release("a");
@@ -274,7 +274,7 @@ TEST_F(LockApiTest, a_wait_ends_even_if_its_group_reports_nothing) {
   }
 }
 
-TEST_F(LockApiTest, each_way_a_wait_ends_has_its_own_failure) {
+TEST_F(LockApiTest, each_way_that_a_wait_can_fail_has_its_own_error) {
   (void)wait("a", a);
   (void)wait("b", b);
   write(Cancel{who("b"), {}});
@@ -297,7 +297,7 @@ TEST_F(LockApiTest, each_way_a_wait_ends_has_its_own_failure) {
   EXPECT_EQ(a, "token 1");
 }
 
-TEST_F(LockApiTest, refusals_and_weather_end_a_wait_at_once) {
+TEST_F(LockApiTest, command_errors_and_environment_errors_end_a_wait_at_once) {
   group.weather = Status(Code::kUnavailable, "no leader");
   (void)wait("a", a);
   EXPECT_EQ(a, "unavailable: no leader");
@@ -307,7 +307,7 @@ TEST_F(LockApiTest, refusals_and_weather_end_a_wait_at_once) {
   EXPECT_EQ(api.waiting(), 0u);
 }
 
-TEST_F(LockApiTest, who_gives_up_is_not_called_and_leaves_the_queue) {
+TEST_F(LockApiTest, a_cancelled_waiter_leaves_the_queue_and_gets_no_callback) {
   (void)wait("a", a);
   const uint64_t id = wait("b", b);
   api.give_up(id);
@@ -327,7 +327,7 @@ TEST_F(LockApiTest, the_wait_of_a_client_that_has_left_is_cancelled_despite_over
   EXPECT_EQ(usage().waits, 0u);
 }
 
-TEST_F(LockApiTest, who_asks_again_takes_the_wait_over_and_the_earlier_call_is_told) {
+TEST_F(LockApiTest, a_repeated_request_takes_over_the_wait_and_the_earlier_call_is_notified) {
   (void)wait("a", a);
   std::string first;
   (void)wait("b", first);
@@ -342,7 +342,7 @@ TEST_F(LockApiTest, who_asks_again_takes_the_wait_over_and_the_earlier_call_is_t
 
 // The client retries on a second node. The first node notices the disconnect late, either before or
 // after the grant.
-TEST_F(LockApiTest, an_earlier_call_that_gives_up_takes_nothing_from_the_one_after_it) {
+TEST_F(LockApiTest, cancelling_a_superseded_call_does_not_affect_its_successor) {
   Api other(group);
   for (const bool is_granted : {false, true}) {
     a = b = "";
@@ -363,7 +363,7 @@ TEST_F(LockApiTest, an_earlier_call_that_gives_up_takes_nothing_from_the_one_aft
   }
 }
 
-TEST_F(LockApiTest, a_call_that_is_repeated_under_its_key_is_answered_each_time) {
+TEST_F(LockApiTest, each_retry_with_the_same_idempotency_key_gets_a_response) {
   (void)wait("a", a);
   std::vector<std::string> said(3);
   std::vector<uint64_t> ids;
@@ -380,7 +380,7 @@ TEST_F(LockApiTest, a_call_that_is_repeated_under_its_key_is_answered_each_time)
 }
 
 // The client gives up while its acquire is in flight, and the acquire is applied afterwards.
-TEST_F(LockApiTest, what_comes_for_somebody_who_gave_up_is_given_back) {
+TEST_F(LockApiTest, a_lock_granted_to_a_cancelled_waiter_is_released) {
   const auto arrive = [this](uint64_t id) {
     api.give_up(id);
     group.holds_commands = false;
@@ -433,7 +433,7 @@ class LockApiLeaveTest : public LockApiTest {
   }
 };
 
-TEST_F(LockApiLeaveTest, a_level_of_what_was_held_before_is_given_back_too) {
+TEST_F(LockApiLeaveTest, an_abandoned_reentrant_grant_restores_the_hold_count) {
   (void)wait("a", a);
   write(Acquire{who("a"), {{.name = "y"}}, {}, Duration::seconds(5)});
   group.holds_commands = true;
@@ -442,7 +442,7 @@ TEST_F(LockApiLeaveTest, a_level_of_what_was_held_before_is_given_back_too) {
   EXPECT_EQ(held_by("a"), "x 1, y 1");
 }
 
-TEST_F(LockApiLeaveTest, among_very_many_locks_those_of_the_grant_are_found) {
+TEST_F(LockApiLeaveTest, an_abandoned_grant_is_found_among_very_many_held_locks) {
   for (size_t number = 0; number < 3 * limits::kLockShownMax; ++number) {
     const std::string name = "k" + std::to_string(10'000 + number);
     write(Acquire{who("a"), {{.name = name}}, {}, Duration::seconds(5)});
@@ -457,7 +457,7 @@ TEST_F(LockApiLeaveTest, among_very_many_locks_those_of_the_grant_are_found) {
   EXPECT_EQ(usage().holds, 3 * limits::kLockShownMax);
 }
 
-TEST_F(LockApiLeaveTest, permits_are_given_back_and_those_of_before_stay) {
+TEST_F(LockApiLeaveTest, abandoned_permits_are_released_and_earlier_permits_are_kept) {
   const Acquire::Item two{"s", Mode::kPermits, 2, 5};
   write(Acquire{who("a"), {two}, {}, Duration::seconds(5)});
   group.holds_commands = true;
@@ -466,7 +466,7 @@ TEST_F(LockApiLeaveTest, permits_are_given_back_and_those_of_before_stay) {
   EXPECT_EQ(held_by("a"), "s 2");
 }
 
-TEST_F(LockApiLeaveTest, a_wait_that_is_granted_before_its_cancel_comes_is_given_back) {
+TEST_F(LockApiLeaveTest, a_lock_granted_just_before_the_cancellation_is_released) {
   (void)wait("a", a);
   write(Acquire{who("b"), {{.name = "y"}}, {}, Duration::seconds(5)});
   const uint64_t id = wait_for("b", {{.name = "x"}, {.name = "y"}});
@@ -479,7 +479,7 @@ TEST_F(LockApiLeaveTest, a_wait_that_is_granted_before_its_cancel_comes_is_given
   EXPECT_EQ(held_by("b"), "y 1");
 }
 
-TEST_F(LockApiLeaveTest, an_upgrade_that_nobody_heard_of_stays) {
+TEST_F(LockApiLeaveTest, an_abandoned_upgrade_is_not_undone) {
   write(Acquire{who("a"), {{.name = "x", .mode = Mode::kShared}}, {}, Duration::seconds(5)});
   group.holds_commands = true;
   api.give_up(api.call(Upgrade{who("a"), "x", Duration::seconds(10)}, {},
@@ -490,7 +490,7 @@ TEST_F(LockApiLeaveTest, an_upgrade_that_nobody_heard_of_stays) {
   });
 }
 
-TEST_F(LockApiLeaveTest, what_the_owner_has_taken_since_is_let_be) {
+TEST_F(LockApiLeaveTest, a_lock_that_the_owner_has_acquired_again_is_not_released) {
   group.holds_answers = true;
   const uint64_t id = wait_for("a", {{.name = "x"}, {.name = "y"}});
   api.give_up(id);

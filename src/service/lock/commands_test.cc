@@ -92,19 +92,19 @@ std::vector<Answer> answers() {
       Graph{{{kWho, Ticket(2), end, {{"x", 0, 0, {{"p", 0}}}, {"s", 1, 2, {{"q", 2}}}}}}, true}};
 }
 
-TEST(lock_codec, commands_survive_and_a_cut_is_seen) { expect_verbs_to_come_back(commands()); }
+TEST(lock_codec, commands_round_trip_and_truncation_is_detected) { expect_verbs_to_come_back(commands()); }
 
-TEST(lock_codec, queries_survive_and_a_cut_is_seen) { expect_verbs_to_come_back(queries()); }
+TEST(lock_codec, queries_round_trip_and_truncation_is_detected) { expect_verbs_to_come_back(queries()); }
 
-TEST(lock_codec, answers_survive_and_a_cut_is_seen) { expect_answers_to_come_back(answers()); }
+TEST(lock_codec, responses_round_trip_and_truncation_is_detected) { expect_answers_to_come_back(answers()); }
 
-TEST(lock_codec, no_field_is_forgotten) {
+TEST(lock_codec, every_field_is_encoded) {
   expect_all_fields<Command>();
   expect_all_fields<Query>();
 }
 
 // Old logs and snapshots contain these bytes.
-TEST(lock_codec, the_bytes_of_version_0_stay) {
+TEST(lock_codec, the_encoding_of_version_0_is_stable) {
   const OwnerRef who{DomainId(), "o"};
   const Duration second = Duration::seconds(1);
   EXPECT_EQ(hex(verb_bytes(Command(Open{who, second}))), "0000016fc0843d");
@@ -139,7 +139,7 @@ TEST(lock_codec, records_of_all_releases_are_read) {
       "d904016f73020201e803000000000000030005e70d0d57d07a27d6");
 }
 
-TEST(lock_codec, any_bytes_do_no_harm) {
+TEST(lock_codec, arbitrary_bytes_are_handled_safely) {
   Prng prng(testing::seed(1));
   State state;
   uint64_t applied = 0;
@@ -170,7 +170,7 @@ struct LimitRow {
   Code code;
 };
 
-TEST(lock_codec, what_is_over_a_limit_is_refused) {
+TEST(lock_codec, a_field_over_its_limit_is_refused) {
   const std::string name(limits::kLockNameBytesMax, 'n');
   const std::string long_name(limits::kLockNameBytesMax + 1, 'n');
   const std::string long_owner(limits::kNameBytesMax + 1, 'o');

@@ -167,7 +167,7 @@ class DetectorTest : public ::testing::Test {
   Instant now = Instant::from_nanos(1'000'000'000);
 };
 
-TEST_F(DetectorTest, a_cycle_through_two_groups_ends_with_its_youngest_wait) {
+TEST_F(DetectorTest, a_deadlock_across_two_groups_aborts_its_youngest_wait) {
   tie();
   pass({});
   pass(Duration::millis(19));
@@ -182,7 +182,7 @@ TEST_F(DetectorTest, a_cycle_through_two_groups_ends_with_its_youngest_wait) {
   EXPECT_EQ(wait_of(2, "a"), "granted");
 }
 
-TEST_F(DetectorTest, so_does_one_through_two_domains_of_one_group) {
+TEST_F(DetectorTest, a_deadlock_across_two_domains_of_one_group_is_resolved) {
   (void)acquire(1, "a", "x");
   (void)acquire(4, "b", "y");
   (void)acquire(4, "a", "y");
@@ -192,7 +192,7 @@ TEST_F(DetectorTest, so_does_one_through_two_domains_of_one_group) {
   EXPECT_EQ(wait_of(1, "b").substr(0, 8), "deadlock");
 }
 
-TEST_F(DetectorTest, and_one_through_three_groups_with_others_in_between) {
+TEST_F(DetectorTest, a_deadlock_across_three_groups_with_intermediate_waiters_is_resolved) {
   (void)acquire(1, "a", "x");
   (void)acquire(2, "b", "y");
   (void)acquire(3, "c", "z");
@@ -208,7 +208,7 @@ TEST_F(DetectorTest, and_one_through_three_groups_with_others_in_between) {
 }
 
 // a and b share x. Their own waits are in groups that other nodes lead.
-TEST_F(DetectorTest, all_cycles_that_one_wait_closes_end_at_once) {
+TEST_F(DetectorTest, all_cycles_that_one_wait_creates_are_resolved_together) {
   groups.led_elsewhere = {GroupId(2), GroupId(3)};
   (void)acquire(1, "a", {.name = "x", .mode = Mode::kShared});
   (void)acquire(1, "b", {.name = "x", .mode = Mode::kShared});
@@ -225,7 +225,7 @@ TEST_F(DetectorTest, all_cycles_that_one_wait_closes_end_at_once) {
 }
 
 // b waits for x behind a's upgrade, and also for c, which shares x.
-TEST_F(DetectorTest, a_cycle_that_stood_behind_the_victim_ends_next) {
+TEST_F(DetectorTest, a_cycle_that_the_victim_was_hiding_is_resolved_next) {
   groups.led_elsewhere = {GroupId(1), GroupId(3)};
   (void)acquire(1, "a", {.name = "x", .mode = Mode::kShared});
   (void)acquire(1, "c", {.name = "x", .mode = Mode::kShared});
@@ -241,7 +241,7 @@ TEST_F(DetectorTest, a_cycle_that_stood_behind_the_victim_ends_next) {
   EXPECT_EQ(wait_of(2, "c").substr(0, 8), "deadlock");
 }
 
-TEST_F(DetectorTest, who_waits_for_somebody_that_can_go_on_is_let_be) {
+TEST_F(DetectorTest, a_wait_for_an_owner_that_can_make_progress_is_not_aborted) {
   (void)acquire(1, "a", "x");
   (void)acquire(2, "b", "y");
   (void)acquire(1, "b", "x");
@@ -255,7 +255,7 @@ TEST_F(DetectorTest, who_waits_for_somebody_that_can_go_on_is_let_be) {
   EXPECT_EQ(wait_of(2, "c"), "waiting");
 }
 
-TEST_F(DetectorTest, permits_count) {
+TEST_F(DetectorTest, deadlock_detection_accounts_for_semaphore_permits) {
   const auto permits = [](uint64_t count) {
     return Acquire::Item{.name = "s", .mode = Mode::kPermits, .permits = count, .limit = 3};
   };
@@ -278,7 +278,7 @@ TEST_F(DetectorTest, permits_count) {
   EXPECT_EQ(wait_of(2, "free"), "waiting");  // one victim frees enough permits
 }
 
-TEST_F(DetectorTest, a_cycle_that_is_gone_when_it_is_read_again_is_none) {
+TEST_F(DetectorTest, a_cycle_that_is_gone_on_the_second_read_is_not_a_deadlock) {
   groups.holds_queries = true;
   tie();
   pass({});
@@ -300,7 +300,7 @@ TEST_F(DetectorTest, a_cycle_that_is_gone_when_it_is_read_again_is_none) {
 
 // Regression test for seed 810084 of the plan lock_deadlocks. The search reads that a waits behind
 // w. Then w's wait ends, and no read has seen that a now waits behind b.
-TEST_F(DetectorTest, a_wait_in_the_middle_that_ends_while_it_is_read_hides_no_cycle_for_long) {
+TEST_F(DetectorTest, a_wait_that_ends_during_a_search_does_not_hide_a_cycle_for_long) {
   (void)acquire(1, "a", "x");
   (void)acquire(2, "b", "y");
   (void)acquire(2, "w", "y");
@@ -361,7 +361,7 @@ TEST_F(DetectorTest, a_silent_group_hides_no_cycle_through_the_others) {
 
 // Regression test for seed 4200002613 of the plan lock_deadlocks: a group without a leader leaves
 // queries pending.
-TEST_F(DetectorTest, a_group_that_keeps_its_question_delays_no_search_but_its_own) {
+TEST_F(DetectorTest, an_unresponsive_group_delays_only_the_search_that_queried_it) {
   groups.keeps = {GroupId(3)};
   tie();
   pass({});
@@ -404,7 +404,7 @@ TEST_F(DetectorTest, a_group_that_is_always_slow_is_waited_for_from_the_second_s
   EXPECT_EQ(detector.counts().found, 1u);
 }
 
-TEST_F(DetectorTest, a_lock_that_very_many_share_hides_no_cycle_of_others) {
+TEST_F(DetectorTest, a_lock_with_very_many_shared_holders_does_not_hide_other_cycles) {
   for (size_t n = 0; n < limits::kLockGraphOwnersMax + 100; ++n) {
     (void)acquire(3, "a" + std::to_string(n), {.name = "z", .mode = Mode::kShared});
   }
@@ -416,7 +416,7 @@ TEST_F(DetectorTest, a_lock_that_very_many_share_hides_no_cycle_of_others) {
   EXPECT_EQ(wait_of(3, "w"), "waiting");
 }
 
-TEST_F(DetectorTest, a_group_that_fills_every_search_hides_no_cycle_of_others) {
+TEST_F(DetectorTest, a_group_that_exhausts_the_search_limit_does_not_hide_other_cycles) {
   for (int n = 0; n < 1'300; ++n) {
     (void)acquire(1, "s" + std::to_string(n), {"s", Mode::kPermits, 1, 1'000});
   }
@@ -430,7 +430,7 @@ TEST_F(DetectorTest, a_group_that_fills_every_search_hides_no_cycle_of_others) {
   EXPECT_LE(detector.counts().searches, 10u) << "the detector rests after a large search";
 }
 
-TEST_F(DetectorTest, long_commands_that_make_a_group_unreadable_do_not_restart_its_schedule) {
+TEST_F(DetectorTest, long_commands_that_block_reads_do_not_reset_the_search_schedule) {
   tie();
   for (int pauses = 0; pauses < 10; ++pauses) {
     groups.led_elsewhere.clear();
@@ -442,7 +442,7 @@ TEST_F(DetectorTest, long_commands_that_make_a_group_unreadable_do_not_restart_i
 }
 
 // q waits for p9, which is last in a long queue. Each query is slow and reveals one more waiter.
-TEST_F(DetectorTest, a_search_that_takes_long_decides_with_what_it_knows) {
+TEST_F(DetectorTest, a_slow_search_decides_with_the_responses_that_it_has) {
   groups.led_elsewhere = {GroupId(3)};
   (void)acquire(1, "p9", "w");
   for (int n = 0; n < 10; ++n) {
@@ -511,7 +511,7 @@ KnotWait wait_for(std::string owner, uint32_t domain, std::vector<KnotWait::Bloc
           .items = {{"x", 0, 0, std::move(blockers)}}};
 }
 
-TEST(lock_knot, who_was_not_read_counts_as_free) {
+TEST(deadlock_graph, an_owner_whose_waits_were_not_read_counts_as_not_blocked) {
   Knot knot;
   knot.add(wait_for("a", 1, {{"b", 0}}));
   EXPECT_TRUE(knot.stuck().empty());
@@ -520,7 +520,7 @@ TEST(lock_knot, who_was_not_read_counts_as_free) {
   EXPECT_EQ(knot.stuck().size(), 2u);
 }
 
-TEST(lock_knot, who_waits_behind_a_cycle_is_stuck_and_not_in_it) {
+TEST(deadlock_graph, an_owner_that_waits_for_a_cycle_is_blocked_but_not_part_of_it) {
   Knot knot;
   knot.add(wait_for("a", 1, {{"b", 0}}));
   knot.add(wait_for("b", 2, {{"a", 0}}));
@@ -531,7 +531,7 @@ TEST(lock_knot, who_waits_behind_a_cycle_is_stuck_and_not_in_it) {
   EXPECT_EQ(knot.cycle_through("a", stuck).size(), 2u);
 }
 
-TEST(lock_knot, an_owner_with_two_waits_goes_on_when_both_are_served) {
+TEST(deadlock_graph, an_owner_with_two_waits_is_unblocked_only_when_both_are_granted) {
   Knot knot;
   knot.add(wait_for("a", 1, {{"free", 0}}));
   knot.add(wait_for("a", 2, {{"b", 0}}));
@@ -541,7 +541,7 @@ TEST(lock_knot, an_owner_with_two_waits_goes_on_when_both_are_served) {
   EXPECT_TRUE(knot.stuck().empty());
 }
 
-TEST(lock_knot, the_youngest_is_the_victim_whoever_looks) {
+TEST(deadlock_graph, the_youngest_wait_is_the_victim_wherever_the_search_starts) {
   Knot knot;
   KnotWait young = wait_for("b", 2, {{"a", 0}});
   young.since = Stamp::from_millis(5);

@@ -11,7 +11,7 @@ namespace {
 
 constexpr DomainId kHere;
 
-TEST(lock_hold_times, locks_of_one_kind_share_their_times) {
+TEST(lock_hold_times, locks_with_similar_names_share_their_hold_time_statistics) {
   HoldTimes times;
   for (int64_t at = 1; at <= 3; ++at) {
     times.add(kHere, "few:" + std::to_string(at), Duration::seconds(at));
@@ -29,7 +29,7 @@ TEST(lock_hold_times, locks_of_one_kind_share_their_times) {
   EXPECT_EQ(times.typical(DomainId(1), "deploy").p50, Duration());
 }
 
-TEST(lock_hold_times, only_the_newest_holds_and_kinds_are_remembered) {
+TEST(lock_hold_times, only_the_newest_hold_times_and_name_patterns_are_kept) {
   HoldTimes times;
   times.add(kHere, "old", Duration::seconds(1));
   for (int at = 0; at < 1'000; ++at) {
@@ -42,7 +42,7 @@ TEST(lock_hold_times, only_the_newest_holds_and_kinds_are_remembered) {
   EXPECT_EQ(times.typical(kHere, "job-999").p50, Duration::millis(1));
 }
 
-TEST(lock_hold_times, info_tells_how_long_earlier_holds_were) {
+TEST(lock_hold_times, info_reports_how_long_the_lock_was_held_before) {
   State state;
   const OwnerRef who = {kHere, "a"};
   Stamp now = Stamp::from_millis(1'000);

@@ -218,7 +218,7 @@ class Game {
   std::deque<std::string> texts_;
 };
 
-TEST(lock_model, the_machine_does_what_the_model_does_and_finds_the_true_deadlocks) {
+TEST(lock_model, the_state_machine_matches_the_model_and_finds_the_true_deadlocks) {
   uint64_t deadlocks = 0;
   uint64_t queued = 0;
   for (uint64_t seed = 1; seed <= 150 && !::testing::Test::HasFailure(); ++seed) {
@@ -295,7 +295,7 @@ Status restore(Hosted& machine, std::string_view image) {
   return machine.restore_end();
 }
 
-TEST(lock_model, replicas_agree_also_through_snapshots_taken_under_change) {
+TEST(lock_model, replicas_agree_even_through_snapshots_taken_during_writes) {
   for (uint64_t seed = 1; seed <= 30; ++seed) {
     Story story(seed);
     Prng prng(testing::seed(seed));
@@ -323,7 +323,7 @@ TEST(lock_model, replicas_agree_also_through_snapshots_taken_under_change) {
 }
 
 // An owner that sends no heartbeats must not block others for longer than that.
-TEST(lock_model, a_lease_ends_one_lease_from_now_or_from_the_end_of_the_wait_that_it_covers) {
+TEST(lock_model, a_lease_counts_from_now_or_from_the_end_of_the_wait_that_it_covers) {
   for (uint64_t seed = 1; seed <= 20; ++seed) {
     Story story(seed);
     State state;
@@ -347,7 +347,7 @@ TEST(lock_model, a_lease_ends_one_lease_from_now_or_from_the_end_of_the_wait_tha
   }
 }
 
-TEST(lock_model, an_image_shows_the_moment_of_its_freeze) {
+TEST(lock_model, a_snapshot_is_unaffected_by_later_writes) {
   Story story(7);
   const std::unique_ptr<Hosted> machine = make();
   std::unique_ptr<SnapshotSource> source;

@@ -15,7 +15,7 @@ constexpr OwnerRef kIn = {{}, "a/me"};
 Caller with(uint8_t bits) { return {"ada", {{kLock, false, 0, "a/", bits}}}; }
 
 // The table lists the right that each command needs on the names under "a/".
-TEST(lock_permit, each_command_needs_its_right) {
+TEST(lock_permissions, each_command_needs_its_right) {
   const struct {
     const char* what;
     Command command;
@@ -41,7 +41,7 @@ TEST(lock_permit, each_command_needs_its_right) {
   }
 }
 
-TEST(lock_permit, owners_of_others_and_locks_of_others_are_out_of_reach) {
+TEST(lock_permissions, owners_and_locks_of_other_users_are_not_accessible) {
   const Caller ada = with(rights::kAll);
   const OwnerRef other = {{}, "b/you"};
   const OwnerRef elsewhere = {DomainId(7), "a/me"};
@@ -63,7 +63,7 @@ TEST(lock_permit, owners_of_others_and_locks_of_others_are_out_of_reach) {
   }
 }
 
-TEST(lock_permit, queries_need_the_right_to_read_all_that_they_may_show) {
+TEST(lock_permissions, queries_need_the_right_to_read_all_that_they_may_show) {
   const Caller reader = with(rights::kRead);
   const Caller writer = with(rights::kWrite);
   const Query kAllowed[] = {WaitOf{kIn}, Info{{}, "a/x"}, List{.prefix = "a/"},

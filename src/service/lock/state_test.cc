@@ -290,7 +290,7 @@ class LockScript final : public MachineScript<State> {
   }
 };
 
-TEST(lock_state, transcripts) {
+TEST(lock_state, behaviour_matches_the_transcripts) {
   state::expect_steps(26'716, [] {
     testing::check_transcripts(QUORATE_TESTDATA, [] { return std::make_unique<LockScript>(); });
   });
@@ -300,7 +300,7 @@ TEST(lock_state, an_unused_machine_adds_nothing_to_the_digest_of_its_group) {
   EXPECT_EQ(State().digest(), 0u);
 }
 
-TEST(lock_state, a_damaged_image_leaves_an_empty_machine) {
+TEST(lock_state, a_damaged_snapshot_leaves_an_empty_state_machine) {
   State state;
   const OwnerRef who{DomainId(), "a"};
   (void)state.apply(Acquire{who, {{.name = "x"}}, {}, Duration::seconds(5)},
@@ -310,7 +310,7 @@ TEST(lock_state, a_damaged_image_leaves_an_empty_machine) {
 
 // All leases have expired by the clock, but the owners have sent heartbeats. Many leases expire at
 // different times, and many at the same time.
-TEST(lock_leases, of_many_owners_that_were_heard_none_ends) {
+TEST(lock_leases, none_of_many_owners_expires_while_they_send_heartbeats) {
   class HeardNow final : public Heard {
     [[nodiscard]] Duration silence_of(ServiceId, std::string_view) const override { return {}; }
   };
@@ -345,7 +345,7 @@ TEST(lock_leases, of_many_owners_that_were_heard_none_ends) {
 
 // Each grant unblocks the next owner of a chain. Every second one also leaves the queue of the lock
 // "crowded", behind owners who remain blocked.
-TEST(lock_state, a_chain_of_grants_scans_a_blocked_waiter_only_once_from_level_1_on) {
+TEST(lock_state, a_chain_of_grants_scans_a_blocked_waiter_only_once_from_format_level_1_on) {
   constexpr size_t kOwners = 400;
   constexpr Duration kLong = Duration::seconds(60);
   for (const int level : {0, 1}) {
@@ -376,7 +376,7 @@ TEST(lock_state, a_chain_of_grants_scans_a_blocked_waiter_only_once_from_level_1
   }
 }
 
-TEST(lock_leases, those_of_owners_with_many_locks_end_in_steps) {
+TEST(lock_leases, owners_with_many_locks_expire_incrementally) {
   State state;
   uint64_t index = 0;
   const Stamp now = Stamp::from_millis(1'000);

@@ -67,7 +67,7 @@ TEST_F(QueueApiTest, a_client_that_does_not_wait_is_answered_at_once) {
   EXPECT_EQ(api.waiters().waiting(), 0u);
 }
 
-TEST_F(QueueApiTest, a_consumer_waits_for_a_message_and_the_first_gets_it) {
+TEST_F(QueueApiTest, the_first_waiting_consumer_gets_the_next_message) {
   int woken = 0;
   api.waiters().on_wait([&woken] { ++woken; });
   (void)consume(a);
@@ -88,7 +88,7 @@ TEST_F(QueueApiTest, a_consumer_waits_for_a_message_and_the_first_gets_it) {
   EXPECT_EQ(api.waiters().waiting(), 0u);
 }
 
-TEST_F(QueueApiTest, a_message_behind_the_attempt_in_the_same_entry_is_noticed) {
+TEST_F(QueueApiTest, a_message_produced_after_an_empty_consume_in_the_same_entry_is_delivered) {
   (void)consume(a);
   group.index = group.index.previous();
   send("x");
@@ -134,7 +134,7 @@ TEST_F(QueueApiTest, the_leader_is_asked_once_the_replica_was_removed) {
   EXPECT_EQ(a, "x");
 }
 
-TEST_F(QueueApiTest, as_many_are_served_as_there_are_messages) {
+TEST_F(QueueApiTest, as_many_waiting_consumers_are_served_as_there_are_messages) {
   (void)consume(a, 2);
   (void)consume(b, 2);
   (void)consume(c, 2);
@@ -145,7 +145,7 @@ TEST_F(QueueApiTest, as_many_are_served_as_there_are_messages) {
   EXPECT_EQ(group.index, before + 2);
 }
 
-TEST_F(QueueApiTest, a_wait_ends_empty_at_its_time) {
+TEST_F(QueueApiTest, a_wait_that_times_out_returns_no_messages) {
   (void)consume(a);
   poll(kSoon - Duration::nanos(1));
   EXPECT_EQ(a, "");
@@ -155,7 +155,7 @@ TEST_F(QueueApiTest, a_wait_ends_empty_at_its_time) {
   EXPECT_EQ(api.waiters().next_poll(), Instant::never());
 }
 
-TEST_F(QueueApiTest, what_no_client_received_goes_back_and_does_not_count) {
+TEST_F(QueueApiTest, a_message_that_no_client_received_is_requeued_without_counting_a_delivery) {
   const uint64_t idle = consume(a);
   api.give_up(idle);
   send("x");
@@ -173,7 +173,7 @@ TEST_F(QueueApiTest, what_no_client_received_goes_back_and_does_not_count) {
   EXPECT_EQ(counts().redelivered, 0u);
 }
 
-TEST_F(QueueApiTest, an_answer_that_comes_after_the_api_has_ended_does_no_harm) {
+TEST_F(QueueApiTest, a_response_after_the_api_is_destroyed_is_harmless) {
   group.holds_answers = true;
   {
     Api<State> other(group);
@@ -188,7 +188,7 @@ TEST_F(QueueApiTest, an_answer_that_comes_after_the_api_has_ended_does_no_harm) 
   EXPECT_EQ(a, "");
 }
 
-TEST_F(QueueApiTest, a_wait_outlives_a_leader_that_is_gone) {
+TEST_F(QueueApiTest, a_wait_survives_the_loss_of_the_leader) {
   group.weather = Status(Code::kUnavailable, "no leader");
   (void)consume(a);
   (void)consume(b, 1, Instant());
@@ -213,7 +213,7 @@ TEST_F(QueueApiTest, a_wait_that_never_reaches_the_group_does_not_report_an_empt
   EXPECT_EQ(api.waiters().waiting(), 0u);
 }
 
-TEST_F(QueueApiTest, without_a_replica_the_leader_is_asked_after_a_notice_and_once_a_second) {
+TEST_F(QueueApiTest, a_node_without_a_replica_polls_the_leader_when_notified_and_each_second) {
   group.reads_here = group.owes_notification = false;
   (void)consume(a, 1, Instant::never());
   Instant now;
@@ -228,7 +228,7 @@ TEST_F(QueueApiTest, without_a_replica_the_leader_is_asked_after_a_notice_and_on
   EXPECT_EQ(a, "x");
 }
 
-TEST_F(QueueApiTest, a_replica_that_is_behind_brings_nobody_to_ask_in_vain) {
+TEST_F(QueueApiTest, a_lagging_replica_causes_no_useless_consume_commands) {
   send("x");
   (void)consume(a);
   group.behind = 3;
@@ -238,7 +238,7 @@ TEST_F(QueueApiTest, a_replica_that_is_behind_brings_nobody_to_ask_in_vain) {
   EXPECT_EQ(group.index, before);
 }
 
-TEST_F(QueueApiTest, a_fence_guards_what_belongs_to_messages) {
+TEST_F(QueueApiTest, a_fence_applies_only_to_commands_on_messages) {
   const Fence older{{}, "leader", Token(1)};
   const Fence newer{{}, "leader", Token(2)};
   send("x");
@@ -255,7 +255,7 @@ TEST_F(QueueApiTest, a_fence_guards_what_belongs_to_messages) {
   EXPECT_EQ(b.substr(0, 19), "precondition_failed");
 }
 
-TEST_F(QueueApiTest, what_is_wrong_or_not_permitted_enters_no_log) {
+TEST_F(QueueApiTest, an_invalid_or_forbidden_command_is_not_proposed) {
   const Caller nobody("ada", {});
   const Index before = group.index;
   EXPECT_EQ(call(Drop{"q"}, {.caller = &nobody}).status().code(), Code::kPermissionDenied);
@@ -264,7 +264,7 @@ TEST_F(QueueApiTest, what_is_wrong_or_not_permitted_enters_no_log) {
   EXPECT_EQ(group.index, before);
 }
 
-TEST_F(QueueApiTest, a_purge_is_done_whole) {
+TEST_F(QueueApiTest, a_purge_continues_until_all_messages_are_removed) {
   for (int batch = 0; batch < 3; ++batch) {
     (void)call(Produce{"q", std::vector<Produce::Message>(900, {.body = "x"})});
   }
@@ -272,14 +272,14 @@ TEST_F(QueueApiTest, a_purge_is_done_whole) {
   EXPECT_EQ(counts().waiting, 0u);
 }
 
-TEST_F(QueueApiTest, a_retry_with_a_key_sends_once) {
+TEST_F(QueueApiTest, a_retry_with_the_same_idempotency_key_produces_once) {
   const CallOptions options{.key = CommandKey::of("k")};
   const Produce produce{"q", {{.body = "x"}}};
   EXPECT_EQ(*call(produce, options), *call(produce, options));
   EXPECT_EQ(counts().waiting, 1u);
 }
 
-TEST_F(QueueApiTest, a_retry_of_a_purge_takes_nothing_that_came_since) {
+TEST_F(QueueApiTest, a_retried_purge_does_not_remove_newer_messages) {
   const CallOptions options{.key = CommandKey::of("k")};
   send("x");
   EXPECT_EQ(call(Purge{.queue = "q"}, options)->count, 1u);
@@ -289,7 +289,7 @@ TEST_F(QueueApiTest, a_retry_of_a_purge_takes_nothing_that_came_since) {
 }
 
 // Some clients send an idempotency key with every request.
-TEST_F(QueueApiTest, a_client_that_waits_with_a_key_gets_its_message_too) {
+TEST_F(QueueApiTest, a_waiting_consumer_with_an_idempotency_key_gets_its_message) {
   (void)consume(a, 1, kSoon, {.key = CommandKey::of("k")});
   send("x");
   group.tell();
@@ -336,7 +336,7 @@ struct FullGroups final : Proposer {
   size_t bytes_max = 0;
 };
 
-TEST(queue_api, the_pages_of_many_groups_do_not_take_memory_for_each) {
+TEST(queue_api, memory_for_pages_does_not_grow_with_the_number_of_groups) {
   FullGroups groups;
   Api<State> api(groups);
   const size_t before = mallinfo2().uordblks;

@@ -61,7 +61,7 @@ Pages copy_all(State& state, Between between) {
   return pages;
 }
 
-TEST(queue_copy, pages_have_each_message_once_whatever_becomes_of_it_meanwhile) {
+TEST(queue_copy, a_paged_export_has_each_message_once_despite_concurrent_changes) {
   State state;
   const std::string large(3'000'000, 'x');  // two of them fill a page
   done<Configured>(state, Configure{.queue = "q", .deliveries_max = 1});
@@ -90,7 +90,7 @@ TEST(queue_copy, pages_have_each_message_once_whatever_becomes_of_it_meanwhile) 
   EXPECT_EQ(bodies, "abcde");
 }
 
-TEST(queue_copy, messages_come_back_as_they_were_with_their_numbers) {
+TEST(queue_copy, restored_messages_keep_their_contents_and_ids) {
   State state;
   const Restore::Message dead{.number = MessageId(3),
                               .body = "dead",
@@ -126,7 +126,7 @@ TEST(queue_copy, messages_come_back_as_they_were_with_their_numbers) {
   EXPECT_EQ(fresh, (Produced{{{MessageId(13), true}}}));
 }
 
-TEST(queue_copy, where_there_are_messages_others_come_behind_them) {
+TEST(queue_copy, restored_messages_are_appended_after_existing_messages) {
   State state;
   done<Produced>(state, Produce{"q", {{.body = "a"}, {.body = "b"}}});
   done<Moved>(state, Restore{"q", {{.number = MessageId(1), .body = "c"}}, {}, MessageId(1)});

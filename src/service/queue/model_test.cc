@@ -221,7 +221,7 @@ class Walk {
   uint64_t consumed_ = 0;
 };
 
-TEST(queue_model, the_machine_does_what_the_model_does) {
+TEST(queue_model, the_state_machine_matches_the_model) {
   uint64_t consumed = 0;
   for (uint64_t seed = 1; seed <= 60 && !::testing::Test::HasFatalFailure(); ++seed) {
     SCOPED_TRACE(seed);
@@ -235,7 +235,7 @@ TEST(queue_model, the_machine_does_what_the_model_does) {
   EXPECT_GT(consumed, 2'000u);
 }
 
-TEST(queue_model, a_long_message_that_was_dead_is_sent_again_as_new) {
+TEST(queue_model, a_long_dead_letter_is_redriven_as_a_new_message) {
   State state;
   Stamp now = Stamp::from_millis(1'000);
   const auto apply = [&](const Command& command) { return state.apply(command, {now, Index(1)}); };

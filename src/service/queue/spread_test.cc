@@ -230,7 +230,7 @@ TEST_F(QueueSpreadTest, messages_of_a_key_stay_in_order_and_all_are_delivered) {
   EXPECT_EQ(bodies, (std::map<std::string, int>{{"1", 20}, {"2", 20}, {"3", 20}}));
 }
 
-TEST_F(QueueSpreadTest, the_numbers_of_a_writer_are_known_in_its_partition) {
+TEST_F(QueueSpreadTest, the_sequence_numbers_of_a_writer_are_deduplicated_in_its_partition) {
   make();
   const std::vector<std::string> writers = {"a", "b", "c", "d", "e", "f", "g", "h"};
   std::set<uint64_t> partitions;
@@ -250,7 +250,7 @@ TEST_F(QueueSpreadTest, the_numbers_of_a_writer_are_known_in_its_partition) {
   EXPECT_EQ(call(Info{"q"})->counts.waiting, 3 * writers.size());
 }
 
-TEST_F(QueueSpreadTest, receipts_of_several_partitions_are_settled_at_once) {
+TEST_F(QueueSpreadTest, one_call_acknowledges_receipts_of_several_partitions) {
   make();
   for (int at = 0; at < 6; ++at) {
     ASSERT_TRUE(call(Produce{"q", {{.body = "x"}}}).ok());  // round-robin over the partitions
@@ -271,7 +271,7 @@ TEST_F(QueueSpreadTest, receipts_of_several_partitions_are_settled_at_once) {
 
 // Regression test: requests got the queue's default lease, and returned messages were redelivered
 // without their delay.
-TEST_F(QueueSpreadTest, leases_and_delays_are_those_of_the_request) {
+TEST_F(QueueSpreadTest, the_lease_and_delay_of_a_request_apply_in_every_partition) {
   make();
   ASSERT_TRUE(call(Produce{"q", {{.body = "a", .key = "a"}, {.body = "b", .key = "b"}}}).ok());
   std::vector<Receipt> receipts;
@@ -296,7 +296,7 @@ TEST_F(QueueSpreadTest, leases_and_delays_are_those_of_the_request) {
   }
 }
 
-TEST_F(QueueSpreadTest, who_waits_hears_of_a_message_in_any_partition_and_costs_nothing) {
+TEST_F(QueueSpreadTest, a_message_in_any_partition_wakes_a_waiting_consumer_without_polling) {
   make();
   std::string heard;
   const Instant until = Instant::from_nanos(1'000'000'000);
@@ -329,7 +329,7 @@ TEST_F(QueueSpreadTest, who_waits_hears_of_a_message_in_any_partition_and_costs_
 }
 
 // Each partition has one message, and one partition's group has no leader.
-TEST_F(QueueSpreadTest, a_group_without_a_leader_keeps_nobody_from_the_others) {
+TEST_F(QueueSpreadTest, a_leaderless_group_does_not_block_the_other_partitions) {
   make();
   for (int at = 0; at < 3; ++at) {
     ASSERT_TRUE(call(Produce{"q", {{.body = "x"}}}).ok());
@@ -361,7 +361,7 @@ TEST_F(QueueSpreadTest, a_group_without_a_leader_keeps_nobody_from_the_others) {
   EXPECT_EQ(api.waiters().waiting(), 0u);
 }
 
-TEST_F(QueueSpreadTest, what_may_have_been_done_is_never_called_refused) {
+TEST_F(QueueSpreadTest, a_request_that_may_have_been_applied_is_never_reported_as_refused) {
   make();
   Produce produce{"q", {}};
   const std::vector<std::string> keys = {"a", "b", "c", "d", "e", "f", "g", "h", "i", "j"};
@@ -395,7 +395,7 @@ TEST_F(QueueSpreadTest, clients_that_use_two_queues_in_turn_use_all_partitions_o
   }
 }
 
-TEST_F(QueueSpreadTest, a_restore_of_nothing_is_answered) {
+TEST_F(QueueSpreadTest, an_empty_restore_gets_a_response) {
   make();
   EXPECT_EQ(call(Restore{.queue = "q"})->count, 0u);
 }
@@ -446,7 +446,7 @@ TEST_F(QueueSpreadTest, a_removal_that_failed_halfway_can_be_undone_or_repeated)
   }
 }
 
-TEST(QueuePartition, its_removal_is_not_undone_by_a_change_that_is_refused) {
+TEST(QueuePartition, a_refused_change_does_not_undo_the_removal_of_a_partition) {
   State state;
   const auto apply = [&state](uint64_t partitions, const Partitioned::Op& op) {
     const Answer answer =
@@ -490,7 +490,7 @@ TEST_F(QueueSpreadTest, a_removal_that_is_refused_halfway_forgets_no_ids) {
   }
 }
 
-TEST_F(QueueSpreadTest, a_consumer_that_waits_notices_at_once_that_the_queue_was_split_anew) {
+TEST_F(QueueSpreadTest, a_waiting_consumer_detects_repartitioning_at_once) {
   std::string heard;
   const Instant until = Instant::from_nanos(1'000'000'000);
   for (const uint64_t partitions : {3, 1, 2}) {
@@ -518,7 +518,7 @@ TEST_F(QueueSpreadTest, a_consumer_that_waits_notices_at_once_that_the_queue_was
   }
 }
 
-TEST_F(QueueSpreadTest, of_two_clients_that_choose_different_numbers_one_is_refused) {
+TEST_F(QueueSpreadTest, one_of_two_concurrent_requests_for_different_partition_counts_fails) {
   groups.reads_here = false;
   Api<State> elsewhere{groups};
   (void)elsewhere.call(Info{"q"}, {}, [](const Result<QueueDetails>&, const Origin&) {});
@@ -533,7 +533,7 @@ TEST_F(QueueSpreadTest, of_two_clients_that_choose_different_numbers_one_is_refu
 }
 
 // This node has no replica, so it queries each queue's partitions once and caches the result.
-TEST_F(QueueSpreadTest, a_node_without_a_replica_asks_and_learns_from_refusals) {
+TEST_F(QueueSpreadTest, a_node_without_a_replica_learns_the_partition_count_from_refusals) {
   make();
   groups.reads_here = false;
   Api<State> elsewhere{groups};
@@ -556,7 +556,7 @@ TEST_F(QueueSpreadTest, a_node_without_a_replica_asks_and_learns_from_refusals) 
 
 // The node wrongly assumes one partition, so its command is rejected. That rejection must not be
 // stored under the idempotency key.
-TEST_F(QueueSpreadTest, a_request_that_was_refused_for_its_partitions_succeeds_with_the_same_key) {
+TEST_F(QueueSpreadTest, a_request_with_a_stale_partition_count_can_reuse_its_idempotency_key) {
   groups.reads_here = false;
   Api<State> elsewhere{groups};
   const auto send = [&elsewhere](const CallOptions& options) {
@@ -613,7 +613,7 @@ TEST_F(QueueSpreadTest, a_consumer_of_a_node_without_a_replica_finds_all_partiti
   EXPECT_EQ(heard, 2u);
 }
 
-TEST_F(QueueSpreadTest, a_fence_guards_no_partition_whatever_a_node_believes) {
+TEST_F(QueueSpreadTest, a_fence_on_a_partitioned_queue_is_refused_even_by_an_outdated_node) {
   groups.reads_here = false;
   Api<State> elsewhere{groups};
   ASSERT_TRUE(call(Configure{.queue = "q"}).ok());

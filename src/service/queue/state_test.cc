@@ -255,7 +255,7 @@ class QueueScript final : public MachineScript<State> {
   }
 };
 
-TEST(queue_state, transcripts) {
+TEST(queue_state, behaviour_matches_the_transcripts) {
   state::expect_steps(5'130, [] {
     testing::check_transcripts(QUORATE_TESTDATA, [] { return std::make_unique<QueueScript>(); });
   });
@@ -265,7 +265,7 @@ TEST(queue_state, an_unused_machine_adds_nothing_to_the_digest_of_its_group) {
   EXPECT_EQ(State().digest(), 0u);
 }
 
-TEST(queue_state, a_damaged_image_leaves_an_empty_machine) {
+TEST(queue_state, a_damaged_snapshot_leaves_an_empty_state_machine) {
   State state;
   const ApplyContext context{Stamp::from_millis(1), Index(1)};
   (void)state.apply(Produce{"q",
@@ -277,7 +277,7 @@ TEST(queue_state, a_damaged_image_leaves_an_empty_machine) {
 }
 
 // A purge proceeds in bounded steps, and spares messages that arrive after it began.
-TEST(queue_state, a_great_queue_is_purged_in_steps) {
+TEST(queue_state, a_large_queue_is_purged_incrementally) {
   State state;
   const ApplyContext context{Stamp::from_millis(1), Index(1)};
   constexpr size_t kMessages = 2'500;
@@ -299,7 +299,7 @@ TEST(queue_state, a_great_queue_is_purged_in_steps) {
 }
 
 // Redriving reads and rewrites each message, so large ones are moved a few at a time.
-TEST(queue_state, great_dead_messages_are_redriven_in_steps) {
+TEST(queue_state, large_dead_letters_are_redriven_incrementally) {
   State state;
   const ApplyContext context{Stamp::from_millis(1), Index(1)};
   const std::string body(3 * 1024 * 1024, 'x');
@@ -324,7 +324,7 @@ TEST(queue_state, great_dead_messages_are_redriven_in_steps) {
 }
 
 // Each lock that fences a write leaves a mark, which uses memory. Acknowledgements free memory.
-TEST(queue_state, a_full_queue_can_be_emptied_under_a_fence_but_has_no_room_for_any_number) {
+TEST(queue_state, a_full_queue_can_be_drained_under_a_fence_but_stores_a_bounded_number_of_fences) {
   State state({.bytes_max = 100'000});
   const ApplyContext context{Stamp::from_millis(1), Index(1)};
   const auto code_of = [&](const Command& command) {

@@ -108,8 +108,8 @@ std::vector<Answer> answers() {
           Places{{{1, GroupId(2), NodeId(3), counts}}}};
 }
 
-TEST(queue_verbs, commands_have_their_bytes) { expect_golden(commands()); }
-TEST(queue_verbs, queries_have_their_bytes) { expect_golden(queries()); }
+TEST(queue_verbs, the_encoding_of_commands_is_stable) { expect_golden(commands()); }
+TEST(queue_verbs, the_encoding_of_queries_is_stable) { expect_golden(queries()); }
 
 TEST(queue_verbs, records_of_all_releases_are_read) {
   expect_record<Course>({"0302030400000000000000"});
@@ -117,17 +117,17 @@ TEST(queue_verbs, records_of_all_releases_are_read) {
   expect_record<DedupRecord>({"01020000000000000003"});
 }
 
-TEST(queue_verbs, no_field_is_forgotten) {
+TEST(queue_verbs, every_field_is_encoded) {
   expect_all_fields<Command>();
   expect_all_fields<Query>();
 }
 
-TEST(queue_verbs, answers_come_back_and_a_cut_is_noticed) {
+TEST(queue_verbs, responses_round_trip_and_truncation_is_detected) {
   expect_answers_to_come_back(answers());
   EXPECT_EQ(hex(answer_bytes(Answer(Produced{{{MessageId(5), true}}}))), "0002010501");
 }
 
-TEST(queue_verbs, a_receipt_is_read_as_it_is_written) {
+TEST(queue_verbs, a_receipt_round_trips_through_text) {
   EXPECT_EQ(text_of(kReceipt), "3-300-42");
   EXPECT_EQ(*Receipt::parse("3-300-42"), kReceipt);
   for (const char* text : {"", "3", "3-300", "3-300-", "3-300-42-", "3-300-42x", "-300-42", "0-1-1",
@@ -136,7 +136,7 @@ TEST(queue_verbs, a_receipt_is_read_as_it_is_written) {
   }
 }
 
-TEST(queue_verbs, any_bytes_do_no_harm) {
+TEST(queue_verbs, arbitrary_bytes_are_handled_safely) {
   Prng prng(testing::seed(1));
   State state;
   uint64_t applied = 0;
@@ -161,7 +161,7 @@ TEST(queue_verbs, any_bytes_do_no_harm) {
   state.check_invariants();
 }
 
-TEST(queue_verbs, what_is_over_a_limit_is_refused_by_the_name_of_its_field) {
+TEST(queue_verbs, the_error_for_an_exceeded_limit_names_the_field) {
   const std::string name(limits::kNameBytesMax, 'n');
   const std::string long_name(limits::kNameBytesMax + 1, 'n');
   const std::string body(limits::kValueBytesMax + 1, 'b');
@@ -244,7 +244,7 @@ TEST(queue_verbs, each_command_needs_its_rights) {
   }
 }
 
-TEST(queue_verbs, queues_of_others_and_internal_verbs_are_out_of_reach) {
+TEST(queue_verbs, queues_of_other_users_and_internal_commands_are_not_accessible) {
   const Caller ada = with(rights::kAll);
   const Command kRows[] = {Produce{"b/q", {{}}}, Consume{.queue = "b/q"}, Drop{"a"}, RunDue{}};
   for (const Command& command : kRows) {
@@ -265,7 +265,7 @@ TEST(queue_verbs, queues_of_others_and_internal_verbs_are_out_of_reach) {
 }
 
 // A fence locks out other clients, so it also requires the right to acquire the lock.
-TEST(queue_verbs, who_fences_may_take_the_lock) {
+TEST(queue_verbs, using_a_lock_as_a_fence_needs_permission_to_acquire_it) {
   const Fence fence{DomainId(), "a/leader", Token(1)};
   const Caller consumer = with(rights::kAll);
   EXPECT_EQ(permit_fence(&consumer, fence).message(), "ada may not use this lock as a fence");

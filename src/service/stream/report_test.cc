@@ -41,7 +41,7 @@ class Reports : public ::testing::Test {
   uint64_t checkpoint_ = 0;
 };
 
-TEST_F(Reports, parts_of_a_job_are_kept_until_the_next_report) {
+TEST_F(Reports, step_and_partition_statistics_are_kept_until_the_next_report) {
   (void)complete({.steps = {{"visits", {}, 100, {30, 40}},
                             {"group by page", {0, 7}, 90, {5, 101}, "home", 31}},
                   .partitions = {{"visits/3", 17, 12}, {"visits/1"}}});
@@ -56,7 +56,7 @@ TEST_F(Reports, parts_of_a_job_are_kept_until_the_next_report) {
   state_.check_invariants();
 }
 
-TEST_F(Reports, each_checkpoint_tells_how_long_the_one_before_took) {
+TEST_F(Reports, each_checkpoint_reports_the_duration_of_the_previous_one) {
   (void)complete({.bytes = 5});
   (void)complete({.bytes = 2, .load = {.checkpoint_time = kStep}, .changes = true});
   const std::vector<Report::Completed> expected = {{1, Stamp() + kStep * 3, kStep, 5, true},
@@ -69,7 +69,7 @@ TEST_F(Reports, each_checkpoint_tells_how_long_the_one_before_took) {
   EXPECT_EQ(report().checkpoints.back().number, 52u);
 }
 
-TEST_F(Reports, a_new_job_of_the_same_name_has_none) {
+TEST_F(Reports, a_new_job_with_the_same_name_starts_without_reports) {
   (void)complete({.steps = {{"visits", {}, 100}}});
   (void)apply(Cancel{.job = "j"});
   (void)apply(Submit{.job = "j", .script = "y"});
@@ -91,7 +91,7 @@ TEST_F(Reports, a_step_has_a_name_and_bounded_lists) {
 
 // A table record has a maximum size. A logged command that exceeded it would crash every replica,
 // and again after each restart.
-TEST_F(Reports, the_largest_ones_fit_their_records) {
+TEST_F(Reports, the_largest_reports_fit_their_records) {
   const std::string name(limits::kStreamMetricBytesMax, 'n');
   const std::string table(limits::kStreamScriptBytesMax, 't');
   const size_t max = limits::kStreamMetricsMax;
@@ -120,7 +120,7 @@ TEST_F(Reports, the_largest_ones_fit_their_records) {
   state_.check_invariants();
 }
 
-TEST_F(Reports, their_bytes_count_against_the_limit_of_the_group) {
+TEST_F(Reports, reports_count_against_the_size_limit_of_the_group) {
   State state({.bytes_max = 10'000});
   uint64_t index = 0;
   const auto run = [&](const Command& command) {

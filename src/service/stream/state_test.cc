@@ -200,7 +200,7 @@ class StreamScript final : public MachineScript<State> {
   }
 };
 
-TEST(stream_state, transcripts) {
+TEST(stream_state, behaviour_matches_the_transcripts) {
   state::expect_steps(7'051, [] {
     testing::check_transcripts(QUORATE_TESTDATA, [] { return std::make_unique<StreamScript>(); });
   });
@@ -248,7 +248,7 @@ TEST(stream_state, an_ended_job_can_be_submitted_again_at_the_limit_of_jobs) {
   EXPECT_TRUE(is_accepted("0"));
 }
 
-TEST(stream_state, a_damaged_image_leaves_an_empty_machine) {
+TEST(stream_state, a_damaged_snapshot_leaves_an_empty_state_machine) {
   State state;
   const ApplyContext context{Stamp::from_millis(1), Index(1)};
   (void)state.apply(Submit{.job = "a", .script = "x"}, context);

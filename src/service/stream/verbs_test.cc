@@ -87,8 +87,8 @@ std::vector<Answer> answers() {
           Checkpoint{4, "at", "s"}};
 }
 
-TEST(stream_verbs, commands_have_their_bytes) { expect_golden(commands()); }
-TEST(stream_verbs, queries_have_their_bytes) { expect_golden(queries()); }
+TEST(stream_verbs, the_encoding_of_commands_is_stable) { expect_golden(commands()); }
+TEST(stream_verbs, the_encoding_of_queries_is_stable) { expect_golden(queries()); }
 
 TEST(stream_verbs, records_of_all_releases_are_read) {
   expect_record<Totals>({"010203"});
@@ -102,16 +102,16 @@ TEST(stream_verbs, records_of_all_releases_are_read) {
       {"010163010405010701690901016c0c000000000000000d010f1000000000000000111201"});
 }
 
-TEST(stream_verbs, no_field_is_forgotten) {
+TEST(stream_verbs, every_field_is_encoded) {
   expect_all_fields<Command>();
   expect_all_fields<Query>();
 }
 
-TEST(stream_verbs, answers_come_back_and_a_cut_is_noticed) {
+TEST(stream_verbs, responses_round_trip_and_truncation_is_detected) {
   expect_answers_to_come_back(answers());
 }
 
-TEST(stream_verbs, any_bytes_do_no_harm) {
+TEST(stream_verbs, arbitrary_bytes_are_handled_safely) {
   Prng prng(testing::seed(1));
   State state;
   uint64_t applied = 0;

@@ -30,7 +30,7 @@ TEST_F(TaskBook, records_reach_the_table_only_when_they_are_saved) {
   EXPECT_FALSE(book.has_room(1'001 - table.bytes()));
 }
 
-TEST_F(TaskBook, a_pool_goes_with_the_last_of_its_runs_and_workers) {
+TEST_F(TaskBook, a_pool_is_removed_with_its_last_run_and_worker) {
   task::Run& run = make("r");
   Worker& worker = book.find_or_make_worker("p", "w");
   book.touch(run);
@@ -44,7 +44,7 @@ TEST_F(TaskBook, a_pool_goes_with_the_last_of_its_runs_and_workers) {
   EXPECT_EQ(table.size(), 1u) << "only the totals";
 }
 
-TEST_F(TaskBook, an_instance_that_was_replaced_is_refused) {
+TEST_F(TaskBook, a_replaced_worker_instance_is_refused) {
   book.find_or_make_worker("p", "w").record->instance = Sequence(5);
   EXPECT_TRUE(book.find_instance("p", "w", {}).ok());
   EXPECT_TRUE(book.find_instance("p", "w", Sequence(5)).ok());
@@ -52,7 +52,7 @@ TEST_F(TaskBook, an_instance_that_was_replaced_is_refused) {
   EXPECT_EQ(book.find_instance("p", "v", {}).status().code(), Code::kNotFound);
 }
 
-TEST_F(TaskBook, the_run_that_was_served_least_for_its_weight_stands_first) {
+TEST_F(TaskBook, the_run_with_the_least_service_per_weight_is_scheduled_first) {
   task::Run& light = make("light");
   task::Run& heavy = make("heavy");
   heavy.record->settings.weight = 30;
@@ -71,7 +71,7 @@ TEST_F(TaskBook, the_run_that_was_served_least_for_its_weight_stands_first) {
   EXPECT_EQ(pool.order.size(), 1u);
 }
 
-TEST_F(TaskBook, records_that_no_machine_wrote_are_refused) {
+TEST_F(TaskBook, invalid_records_are_refused) {
   const auto restores = [this](uint64_t number, const RunRecord& record) {
     return book.restore({.kind = Kind::kRun, .run = RunNumber(number)}, encoded(record));
   };

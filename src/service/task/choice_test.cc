@@ -17,7 +17,7 @@ class TaskChoice : public TaskParts {
   uint64_t steps = 0;
 };
 
-TEST_F(TaskChoice, unknown_durations_go_first_and_then_the_longest_that_fits) {
+TEST_F(TaskChoice, tasks_of_unknown_duration_go_first_and_then_the_longest_that_fits) {
   add(run, {.expected = Duration::seconds(1)});
   const TaskNumber longer = add(run, {.expected = Duration::seconds(2)});
   add(run, {.cpu = 3, .expected = Duration::seconds(3)});
@@ -40,7 +40,7 @@ TEST_F(TaskChoice, a_task_returns_to_the_worker_on_which_it_failed_only_if_no_ot
   EXPECT_EQ(chosen_for(worker), task);
 }
 
-TEST_F(TaskChoice, an_idle_worker_notices_each_new_task) {
+TEST_F(TaskChoice, an_idle_worker_sees_each_new_task) {
   EXPECT_FALSE(may_have_work(book, worker));
   add(run, {.labels = {"gpu"}});
   EXPECT_FALSE(may_have_work(book, worker));
@@ -49,7 +49,7 @@ TEST_F(TaskChoice, an_idle_worker_notices_each_new_task) {
   EXPECT_TRUE(may_have_work(book, worker));
 }
 
-TEST_F(TaskChoice, a_batch_ends_at_another_family) {
+TEST_F(TaskChoice, a_batch_contains_tasks_of_only_one_family) {
   for (const std::string_view family : {"a", "a", "a", "b", "a"}) {
     add(run, {.family = family, .expected = Duration::millis(1)});
   }
@@ -58,7 +58,7 @@ TEST_F(TaskChoice, a_batch_ends_at_another_family) {
   EXPECT_EQ(batch_of(book, choice, 2).size(), 2u);
 }
 
-TEST_F(TaskChoice, new_leases_leave_out_known_attempts_and_those_that_are_to_stop) {
+TEST_F(TaskChoice, new_leases_exclude_known_and_cancelled_attempts) {
   Worker& large = make_worker("v", 3);
   lease(run, add(run), large);
   const Sequence known(large.record->leases);

@@ -37,7 +37,7 @@ TEST_F(TaskDispatcher, a_task_whose_response_was_lost_is_leased_again) {
   EXPECT_EQ(worker.attempts(), again);
 }
 
-TEST_F(TaskDispatcher, a_push_goes_to_the_worker_with_the_most_free_processors) {
+TEST_F(TaskDispatcher, a_task_is_pushed_to_the_worker_with_the_largest_number_of_free_cpus) {
   dispatcher.run(Register{.worker = "v", .cpu = 4}, next());
   lease_tasks({.worker = "v", .push = true});
   lease_tasks({.worker = "w", .push = true});
@@ -76,7 +76,7 @@ class TaskSearch : public TaskDispatcher {
   }
 };
 
-TEST_F(TaskSearch, a_long_search_is_left_to_one_take) {
+TEST_F(TaskSearch, a_long_fruitless_search_is_not_repeated_until_a_task_is_added) {
   const Worker& large = *book.find_worker(kDefaultPool, "large");
   EXPECT_TRUE(may_have_work(book, large));
   EXPECT_EQ(take_in_same_entry("large"), 0u);
@@ -85,7 +85,7 @@ TEST_F(TaskSearch, a_long_search_is_left_to_one_take) {
   EXPECT_TRUE(may_have_work(book, large));
 }
 
-TEST_F(TaskSearch, earlier_searches_count_for_the_entry_but_hide_no_task) {
+TEST_F(TaskSearch, earlier_searches_count_against_the_entry_budget_but_hide_no_task) {
   add(run, {.cpu = 2});
   for (int count = 0; count < 20; ++count) {
     EXPECT_EQ(take_in_same_entry("large"), 0u);
@@ -109,7 +109,7 @@ TEST_F(TaskDispatcher, a_worker_is_lost_only_without_a_heartbeat) {
   EXPECT_TRUE(due.empty());
 }
 
-TEST_F(TaskDispatcher, the_report_of_its_last_process_ends_a_dropped_run) {
+TEST_F(TaskDispatcher, a_dropped_run_ends_when_its_last_process_is_reported) {
   add(run);
   const Attempt attempt = lease_tasks({.worker = "w"}).at(0);
   runs.run(Cancel{.run = "r"}, next());
@@ -122,7 +122,7 @@ TEST_F(TaskDispatcher, the_report_of_its_last_process_ends_a_dropped_run) {
   EXPECT_EQ(worker.cpu_free(), 2u);
 }
 
-TEST_F(TaskDispatcher, a_group_has_only_so_many_workers) {
+TEST_F(TaskDispatcher, the_number_of_workers_per_group_is_limited) {
   while (book.workers() < limits::kTaskWorkersMax) {
     make_worker(std::to_string(book.workers()), 1);
   }

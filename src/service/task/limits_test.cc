@@ -82,7 +82,7 @@ class FullTaskMachineTest : public TaskLimitsTest {
 
 // ---- time ---------------------------------------------------------------------------------------
 
-TEST_F(TaskLimitsTest, the_longest_durations_have_a_mean) {
+TEST_F(TaskLimitsTest, the_mean_of_the_longest_durations_does_not_overflow) {
   constexpr Duration kLongest = Duration::millis(limits::kTtlMillisMax);
   ASSERT_TRUE(apply(Register{.worker = "w", .cpu = 8}).ok());
   ASSERT_TRUE(apply(Submit{.run = "r",
@@ -98,7 +98,7 @@ TEST_F(TaskLimitsTest, the_longest_durations_have_a_mean) {
 
 // Ending the first run removes its tasks' deadlines. The command therefore gets further through the
 // due work than the leader checked for worker heartbeats.
-TEST_F(TaskLimitsTest, a_worker_behind_much_due_work_is_not_lost) {
+TEST_F(TaskLimitsTest, a_backlog_of_due_work_does_not_make_a_worker_count_as_lost) {
   ASSERT_TRUE(apply(Register{.worker = "w", .cpu = 1'000}).ok());
   ASSERT_TRUE(apply(Submit{.run = "first",
                            .tasks = std::vector<Submit::Task>(500, {.name = "t"}),
@@ -137,7 +137,7 @@ TEST_F(TaskLimitsTest, a_task_of_a_worker_that_came_back_still_has_its_time_limi
 
 // ---- work: a long command blocks all others -----------------------------------------------------
 
-TEST_F(TaskLimitsTest, a_command_does_only_so_much_for_all_runs_together) {
+TEST_F(TaskLimitsTest, the_work_of_one_command_is_limited_across_all_runs) {
   const auto cancelled = [&] { return ask(Stats{}).counts.cancelled; };
   for (const std::string_view run : {"a", "b", "c"}) {
     const std::vector<Submit::Task> tasks(2'000, {.name = "t"});
@@ -154,7 +154,7 @@ TEST_F(TaskLimitsTest, a_command_does_only_so_much_for_all_runs_together) {
   }
 }
 
-TEST_F(TaskLimitsTest, a_take_compares_only_so_many_needs) {
+TEST_F(TaskLimitsTest, a_lease_request_compares_a_limited_number_of_requirements) {
   std::vector<std::string> locks;
   for (int number = 0; number < 1'000; ++number) {
     locks.push_back("lock " + std::to_string(number));
@@ -174,7 +174,7 @@ TEST_F(TaskLimitsTest, a_take_compares_only_so_many_needs) {
 
 // The next two tests compare the CPU times of two commands, so the speed of the machine does not
 // matter. Each bound is ten times what the command needs.
-TEST_F(TaskLimitsTest, to_end_the_predecessors_costs_no_more_than_to_submit_their_followers) {
+TEST_F(TaskLimitsTest, finishing_tasks_costs_no_more_than_submitting_their_dependents) {
   ASSERT_TRUE(apply(Register{.worker = "w"}).ok());
   const std::vector<Submit::Task> first(limits::kTaskAfterMax, {.name = "build", .cpu = 0});
   ASSERT_TRUE(apply(Submit{.run = "r", .tasks = first}).ok());
@@ -193,7 +193,7 @@ TEST_F(TaskLimitsTest, to_end_the_predecessors_costs_no_more_than_to_submit_thei
   EXPECT_LT(std::clock() - submitted, 3 * (submitted - begin));
 }
 
-TEST_F(TaskLimitsTest, a_take_costs_the_same_however_many_slots_the_worker_uses_already) {
+TEST_F(TaskLimitsTest, the_cost_of_a_lease_request_does_not_grow_with_the_used_slots) {
   std::vector<std::string> names;
   for (size_t at = 0; at < limits::kTaskNeedsMax; ++at) {
     names.push_back("slot" + std::to_string(at));
@@ -214,7 +214,7 @@ TEST_F(TaskLimitsTest, a_take_costs_the_same_however_many_slots_the_worker_uses_
 
 // A replica restored from a snapshot must count the same followers against the limit. The invariant
 // check compares the two counts.
-TEST_F(TaskLimitsTest, followers_that_are_doomed_count_after_a_restart_too) {
+TEST_F(TaskLimitsTest, dependents_of_a_failed_task_are_still_counted_after_a_restart) {
   ASSERT_TRUE(apply(Submit{.run = "r", .tasks = {{.name = "long"}, {.name = "fails"}}}).ok());
   const Submit::Task follower = {
       .name = "t", .after = {TaskNumber(1)}, .after_success = {TaskNumber(2)}};
@@ -237,7 +237,7 @@ TEST_F(TaskLimitsTest, a_batch_of_long_tasks_fits_into_an_answer) {
   EXPECT_LE(bytes_of(taken), limits::kEntryBytesMax);
 }
 
-TEST_F(TaskLimitsTest, the_shared_texts_of_many_runs_fit_into_an_answer) {
+TEST_F(TaskLimitsTest, the_shared_payloads_of_many_runs_fit_into_a_response) {
   const std::string text(limits::kTaskSharedBytesMax, 'x');
   const auto submit = [&](const std::string& run) {
     return apply(Submit{.run = run, .tasks = {{.name = "t"}}, .plan = {.shared = text}}).ok();
@@ -258,7 +258,7 @@ TEST_F(TaskLimitsTest, the_shared_texts_of_many_runs_fit_into_an_answer) {
 
 // ---- memory -------------------------------------------------------------------------------------
 
-TEST_F(FullTaskMachineTest, a_result_counts_without_its_output) {
+TEST_F(FullTaskMachineTest, a_result_is_accepted_but_its_output_is_dropped) {
   ASSERT_TRUE(apply(Register{.worker = "w", .cpu = 10}).ok());
   ASSERT_TRUE(
       apply(Submit{.run = "r", .tasks = std::vector<Submit::Task>(10, {.name = "t"})}).ok());
@@ -273,7 +273,7 @@ TEST_F(FullTaskMachineTest, a_result_counts_without_its_output) {
   EXPECT_EQ(page.tasks.back().result.message, "why");
 }
 
-TEST_F(FullTaskMachineTest, shared_texts_are_refused) {
+TEST_F(FullTaskMachineTest, shared_payloads_are_refused) {
   const Plan plan = {.shared = text};
   for (const std::string_view run : {"a", "b", "c", "d"}) {
     ASSERT_TRUE(apply(Configure{.run = run, .plan = plan}).ok());

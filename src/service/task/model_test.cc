@@ -273,7 +273,7 @@ class Walk {
   uint64_t counted_ = 0;
 };
 
-TEST(task_model, the_machine_does_what_the_model_does) {
+TEST(task_model, the_state_machine_matches_the_model) {
   uint64_t counted = 0;
   for (uint64_t seed = 1; seed <= 60 && !::testing::Test::HasFatalFailure(); ++seed) {
     SCOPED_TRACE(seed);

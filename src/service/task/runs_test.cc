@@ -38,7 +38,7 @@ TEST_F(TaskRuns, a_submission_may_be_repeated_but_must_leave_no_gap) {
   EXPECT_EQ(book.runs().size(), 1u) << "a refusal makes no run";
 }
 
-TEST_F(TaskRuns, a_cancelled_run_is_due_until_its_last_task_has_ended) {
+TEST_F(TaskRuns, a_cancelled_run_has_background_work_until_its_last_task_has_ended) {
   apply(Submit{.run = "r", .tasks = three});
   apply(Cancel{.run = "r"}, 2);
   EXPECT_EQ(run.record->counts.cancelled, 2u);
@@ -50,7 +50,7 @@ TEST_F(TaskRuns, a_cancelled_run_is_due_until_its_last_task_has_ended) {
   EXPECT_EQ(due.next(), context.at + run.record->settings.keep);
 }
 
-TEST_F(TaskRuns, a_dropped_run_frees_its_name_at_once_and_its_records_in_steps) {
+TEST_F(TaskRuns, a_dropped_run_frees_its_name_at_once_and_its_records_incrementally) {
   apply(Submit{.run = "r", .tasks = three, .plan = {.shared = "text"}});
   apply(Cancel{.run = "r"});
   apply(Drop{.run = "r"}, 2);
@@ -62,7 +62,7 @@ TEST_F(TaskRuns, a_dropped_run_frees_its_name_at_once_and_its_records_in_steps) 
   EXPECT_EQ(table.size(), 0u);
 }
 
-TEST_F(TaskRuns, an_idle_run_passes_and_a_late_one_times_out) {
+TEST_F(TaskRuns, at_its_deadline_an_idle_run_passes_and_an_unfinished_run_times_out) {
   apply(
       Configure{.run = "r",
                 .plan = {.time_limit = Duration::seconds(9), .seal_after = Duration::seconds(1)}});
@@ -87,7 +87,7 @@ TEST_F(TaskRuns, a_retry_is_refused_unless_its_name_is_free_and_short_enough) {
   EXPECT_EQ(std::get<Retried>(apply(rerun)), Retried{"r-retry-4"});
 }
 
-TEST_F(TaskRuns, a_pool_has_only_so_many_different_needs) {
+TEST_F(TaskRuns, the_number_of_distinct_requirements_per_pool_is_limited) {
   for (uint64_t memory = 0; memory < limits::kTaskShapesMax; ++memory) {
     add(run, {.memory = memory});
   }

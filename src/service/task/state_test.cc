@@ -465,7 +465,7 @@ class TaskScript final : public MachineScript<State> {
   uint64_t takes_ = 0;
 };
 
-TEST(task_state, transcripts) {
+TEST(task_state, behaviour_matches_the_transcripts) {
   state::expect_steps(41'887, [] {
     testing::check_transcripts(QUORATE_TESTDATA, [] { return std::make_unique<TaskScript>(); });
   });
@@ -475,7 +475,7 @@ TEST(task_state, an_unused_machine_adds_nothing_to_the_digest_of_its_group) {
   EXPECT_EQ(State().digest(), 0u);
 }
 
-TEST(task_state, a_damaged_image_leaves_an_empty_machine) {
+TEST(task_state, a_damaged_snapshot_leaves_an_empty_state_machine) {
   State state;
   ApplyContext context{Stamp::from_millis(1), Index(1)};
   const auto apply = [&](const Command& command) {
@@ -489,7 +489,7 @@ TEST(task_state, a_damaged_image_leaves_an_empty_machine) {
 }
 
 // Workers in different pools may have the same name, and a client may have rights on only one pool.
-TEST(task_state, attempts_of_another_pool_are_not_there) {
+TEST(task_state, attempts_of_another_pool_are_not_found) {
   State state;
   ApplyContext context{Stamp::from_millis(1'000), Index(1)};
   const auto apply = [&](const Command& command) {

@@ -59,7 +59,7 @@ TEST_F(TaskSuites, a_new_test_replaces_the_one_that_ran_longest_ago) {
   EXPECT_FALSE(suites.hand().empty());
 }
 
-TEST_F(TaskSuites, a_page_says_where_to_go_on) {
+TEST_F(TaskSuites, a_page_has_a_cursor_for_the_next_page) {
   ran("a");
   ran("b");
   ran("c");

@@ -57,7 +57,7 @@ TEST_F(TaskCourse, the_pause_before_a_retry_grows_to_an_hour_at_most) {
   }
 }
 
-TEST_F(TaskCourse, a_task_that_is_given_back_has_its_earlier_attempt_again) {
+TEST_F(TaskCourse, returning_a_task_restores_its_previous_attempt) {
   const TaskNumber task = add(run, {.retries = 1});
   EXPECT_EQ(report(lease(run, task, worker), Verdict::kFailed), Fate::kRepeated);
   const size_t records = table.size();
@@ -70,7 +70,7 @@ TEST_F(TaskCourse, a_task_that_is_given_back_has_its_earlier_attempt_again) {
   EXPECT_EQ(table.size(), records);
 }
 
-TEST_F(TaskCourse, a_failure_dooms_only_the_followers_that_need_success) {
+TEST_F(TaskCourse, a_failure_skips_only_the_dependents_that_require_success) {
   const TaskNumber first = add(run);
   add(run, {.after = {first}});
   const TaskNumber needy = add(run, {.after_success = {first}});

@@ -132,8 +132,8 @@ std::vector<Answer> answers() {
       Retried{"r"}};
 }
 
-TEST(task_verbs, commands_have_their_bytes) { expect_golden(commands()); }
-TEST(task_verbs, queries_have_their_bytes) { expect_golden(queries()); }
+TEST(task_verbs, the_encoding_of_commands_is_stable) { expect_golden(commands()); }
+TEST(task_verbs, the_encoding_of_queries_is_stable) { expect_golden(queries()); }
 
 TEST(task_verbs, records_of_all_releases_are_read) {
   expect_record<Totals>({"010203040166"});
@@ -150,21 +150,21 @@ TEST(task_verbs, records_of_all_releases_are_read) {
   expect_record<TestRecord>({"0102030401660600000000000000"});
 }
 
-TEST(task_verbs, no_field_is_forgotten) {
+TEST(task_verbs, every_field_is_encoded) {
   expect_all_fields<Command>();
   expect_all_fields<Query>();
 }
 
-TEST(task_verbs, answers_come_back_and_a_cut_is_noticed) { expect_answers_to_come_back(answers()); }
+TEST(task_verbs, responses_round_trip_and_truncation_is_detected) { expect_answers_to_come_back(answers()); }
 
-TEST(task_verbs, one_command_submits_only_so_many_tasks) {
+TEST(task_verbs, the_number_of_tasks_per_submit_is_limited) {
   Submit submit = {.run = "r", .tasks = std::vector<Submit::Task>(1'000, {.name = "t"})};
   EXPECT_TRUE(check(submit).ok());
   submit.tasks.push_back(submit.tasks.front());
   EXPECT_EQ(check(submit).code(), Code::kTooLarge);
 }
 
-TEST(task_verbs, an_attempt_is_one_word) {
+TEST(task_verbs, an_attempt_id_is_written_as_a_single_word) {
   EXPECT_EQ(text_of(kLeased), "3-17-300");
   EXPECT_EQ(*Attempt::parse("3-17-300"), kLeased);
   for (const std::string_view wrong :
@@ -174,7 +174,7 @@ TEST(task_verbs, an_attempt_is_one_word) {
   }
 }
 
-TEST(task_verbs, any_bytes_do_no_harm) {
+TEST(task_verbs, arbitrary_bytes_are_handled_safely) {
   Prng prng(testing::seed(1));
   State state;
   uint64_t applied = 0;
@@ -256,7 +256,7 @@ size_t refuse_foreign_pool(std::type_identity<std::variant<Verbs...>>) {
   return attempted;
 }
 
-TEST(task_verbs, no_verb_reaches_into_a_foreign_pool) {
+TEST(task_verbs, no_command_can_access_a_pool_without_permission) {
   EXPECT_GE(refuse_foreign_pool(std::type_identity<Command>()), 10u);
   EXPECT_GE(refuse_foreign_pool(std::type_identity<Query>()), 10u);
 }

@@ -182,7 +182,7 @@ class Fleet {
   Index index_;
 };
 
-TEST(task_walk, locks_and_room_are_used_once_also_by_processes_that_are_to_stop) {
+TEST(random_task_histories, locks_and_capacity_are_never_oversubscribed_even_while_tasks_stop) {
   uint64_t pushed = 0;
   uint64_t stopped = 0;
   for (uint64_t seed = 1; seed <= 20 && !::testing::Test::HasFatalFailure(); ++seed) {

@@ -32,7 +32,7 @@ class CachesOverHttp : public ::testing::Test {
   Router router_;
 };
 
-TEST_F(CachesOverHttp, a_value_is_its_bytes) {
+TEST_F(CachesOverHttp, a_value_is_sent_as_the_raw_body) {
   const std::string value("\0\xff", 2);
   EXPECT_EQ(say(Method::kPut, "/v1/caches/default/a/b?ttl=10m", value).body, "{\"version\":1}\n");
   EXPECT_EQ(say(Method::kGet, "/v1/caches/default/a/b").body, value);
@@ -42,7 +42,7 @@ TEST_F(CachesOverHttp, a_value_is_its_bytes) {
   EXPECT_EQ(say(Method::kGet, "/v1/caches/nowhere/a").status, 404);
 }
 
-TEST_F(CachesOverHttp, other_verbs_are_json) {
+TEST_F(CachesOverHttp, batch_and_load_operations_use_json) {
   EXPECT_EQ(say(Method::kPost, "/v1/caches/default/put_many",
                 R"({"items":[{"key":"a","value":"1"},{"key":"b","value":"2"}]})")
                 .body,
@@ -68,7 +68,7 @@ TEST_F(CachesOverHttp, keys_that_are_not_text_are_listed_in_base64) {
   }
 }
 
-TEST_F(CachesOverHttp, older_clients_find_their_two_calls) {
+TEST_F(CachesOverHttp, the_two_legacy_routes_still_work) {
   EXPECT_EQ(say(Method::kPost, "/cache", R"({"key":"a","value":"1","ttl":"30s"})").body,
             "{\"version\":1}\n");
   EXPECT_EQ(say(Method::kGet, "/cache/a").body, "1");

@@ -42,7 +42,7 @@ class HandTimer final : public env::Timer {
 };
 
 // The io_context never runs here, so no connection is ever established.
-TEST(redis_link, a_server_that_is_silent_is_tried_again_and_again) {
+TEST(redis_link, an_unresponsive_server_is_retried_repeatedly) {
   boost::asio::io_context io;
   HandClock clock;
   HandTimer timer;

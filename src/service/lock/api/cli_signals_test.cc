@@ -25,7 +25,7 @@ void expect_in_a_process(Check check) {
 // Restores the default action for SIGINT, which a shell sets to ignored for background jobs.
 void mind_interrupts() { std::signal(SIGINT, SIG_DFL); }
 
-TEST(LockSignals, no_thread_that_begins_later_lets_them_in) {
+TEST(LockSignals, threads_started_later_have_the_signals_blocked) {
   expect_in_a_process([] {
     mind_interrupts();
     const bool did = lets_in_at_birth(SIGTERM);
@@ -35,7 +35,7 @@ TEST(LockSignals, no_thread_that_begins_later_lets_them_in) {
   });
 }
 
-TEST(LockSignals, what_was_to_be_ignored_is) {
+TEST(LockSignals, an_ignored_signal_stays_ignored) {
   expect_in_a_process([] {
     std::signal(SIGHUP, SIG_IGN);
     const Signals signals;
@@ -46,7 +46,7 @@ TEST(LockSignals, what_was_to_be_ignored_is) {
   });
 }
 
-TEST(LockSignals, before_there_is_a_command_one_ends_the_process_after_its_farewell) {
+TEST(LockSignals, a_signal_before_the_command_starts_runs_the_cleanup_and_ends_the_process) {
   const auto wait = [] {
     mind_interrupts();
     const Signals signals;
@@ -57,7 +57,7 @@ TEST(LockSignals, before_there_is_a_command_one_ends_the_process_after_its_farew
   EXPECT_EXIT(wait(), testing::KilledBySignal(SIGINT), "farewell");
 }
 
-TEST(LockSignals, one_that_comes_later_is_left_for_the_command) {
+TEST(LockSignals, a_signal_after_the_command_starts_is_left_for_the_command) {
   expect_in_a_process([] {
     const Signals signals;
     {

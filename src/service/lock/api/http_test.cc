@@ -13,7 +13,7 @@ bool has(const Response& response, std::string_view part) {
   return response.body.find(part) != std::string::npos;
 }
 
-TEST_F(LocksOverHttp, a_lock_is_taken_seen_and_given_back) {
+TEST_F(LocksOverHttp, a_lock_can_be_acquired_inspected_and_released) {
   EXPECT_EQ(post("/v1/locks/a/b/acquire", R"({"owner":"me","lease":"8s"})").body,
             R"({"granted":true,"token":1,"lease_end_ms":1010000,"lease_left_ms":10000})"
             "\n");
@@ -31,7 +31,7 @@ TEST_F(LocksOverHttp, a_lock_is_taken_seen_and_given_back) {
   EXPECT_EQ(post("/v1/locks/a/b/release", R"({"owner":"me"})").status, 404);
 }
 
-TEST_F(LocksOverHttp, names_and_owners_are_any_bytes) {
+TEST_F(LocksOverHttp, names_and_owners_are_binary_safe) {
   const std::string bytes("\0\xff/", 3);
   const std::string path = "/v1/locks/" + percent_encode(bytes);
   EXPECT_EQ(post(path + "/acquire", R"({"owner_base64":")" + base64_encode(bytes) + "\"}").status,
@@ -72,7 +72,7 @@ TEST_F(LocksOverHttp, a_client_that_leaves_gives_up_its_wait) {
   EXPECT_EQ(waiting->answer.status, 503) << "for a server that stops";
 }
 
-TEST_F(LocksOverHttp, a_wait_in_the_background_is_asked_for) {
+TEST_F(LocksOverHttp, a_background_wait_can_be_polled) {
   post("/v1/locks/x/acquire", R"({"owner":"a"})");
   EXPECT_EQ(post("/v1/locks/x/acquire", R"({"owner":"b","wait":"5s","background":true})").body,
             R"({"granted":false,"ticket":3,"ahead":0,"deadline_ms":1005000,"wait_left_ms":5000,)"
@@ -113,7 +113,7 @@ TEST_F(LocksOverHttp, a_wait_that_is_continued_after_its_release_begins_again) {
 }
 
 // This is how cross-domain deadlock detection ends a wait.
-TEST_F(LocksOverHttp, a_wait_in_the_background_that_a_deadlock_ended_tells_the_cycle) {
+TEST_F(LocksOverHttp, a_background_wait_that_ends_in_a_deadlock_reports_the_cycle) {
   using namespace service::lock;
   post("/v1/locks/x/acquire", R"({"owner":"a"})");
   post("/v1/locks/x/acquire", R"({"owner":"b","wait":"5s","background":true})");
@@ -123,7 +123,7 @@ TEST_F(LocksOverHttp, a_wait_in_the_background_that_a_deadlock_ended_tells_the_c
                   R"({"state":"deadlock","ticket":3,"cycle":"b waits for a",)"));
 }
 
-TEST_F(LocksOverHttp, several_are_taken_at_once_or_not_at_all) {
+TEST_F(LocksOverHttp, several_locks_are_acquired_atomically) {
   post("/v1/locks/b/acquire", R"({"owner":"other"})");
   const std::string three = R"({"owner":"me","locks":[{"name":"a"},{"name":"b","mode":"shared"},)"
                             R"({"name":"s","permits":2,"limit":3}]})";
@@ -136,7 +136,7 @@ TEST_F(LocksOverHttp, several_are_taken_at_once_or_not_at_all) {
   EXPECT_EQ(post("/v1/locks/s/acquire", R"({"owner":"you","limit":3})").status, 200);
 }
 
-TEST_F(LocksOverHttp, shared_becomes_exclusive_and_back) {
+TEST_F(LocksOverHttp, a_shared_lock_can_be_upgraded_and_downgraded) {
   post("/v1/locks/x/acquire", R"({"owner":"a","mode":"shared"})");
   post("/v1/locks/x/acquire", R"({"owner":"b","mode":"shared"})");
   EXPECT_EQ(post("/v1/locks/x/upgrade", R"({"owner":"a"})").status, 412);
@@ -170,7 +170,7 @@ TEST_F(LocksOverHttp, an_owner_lives_while_it_is_renewed) {
   EXPECT_TRUE(has(post("/v1/locks/x/acquire", R"({"owner":"me","lease":0})"), "lease_lost"));
 }
 
-TEST_F(LocksOverHttp, who_renews_is_told_how_many_locks_were_taken_from_it) {
+TEST_F(LocksOverHttp, a_renewal_reports_how_many_locks_the_owner_has_lost) {
   say(Method::kPut, "/v1/lock-owners/me", R"({"lease":"8s"})");
   post("/v1/locks:acquire", R"({"owner":"me","locks":[{"name":"a"},{"name":"b"}],"lease":0})");
   EXPECT_TRUE(has(post("/v1/lock-owners/me/renew"), R"("broken":0)"));
@@ -180,14 +180,14 @@ TEST_F(LocksOverHttp, who_renews_is_told_how_many_locks_were_taken_from_it) {
   EXPECT_TRUE(has(owner, R"("broken":1)") && has(owner, R"("held":[{"name":"b")")) << owner.body;
 }
 
-TEST_F(LocksOverHttp, closing_an_owner_gives_all_back) {
+TEST_F(LocksOverHttp, closing_an_owner_releases_all_its_locks) {
   post("/v1/locks:acquire", R"({"owner":"me","locks":[{"name":"a"},{"name":"b"}]})");
   EXPECT_EQ(say(Method::kDelete, "/v1/lock-owners/me").body, "{\"released\":2}\n");
   EXPECT_EQ(say(Method::kDelete, "/v1/lock-owners/me").body, "{\"released\":0}\n");
   EXPECT_EQ(say(Method::kGet, "/v1/locks").body, "{\"locks\":[],\"more\":false}\n");
 }
 
-TEST_F(LocksOverHttp, a_wait_is_cancelled_and_a_lock_is_broken) {
+TEST_F(LocksOverHttp, a_wait_can_be_cancelled_and_a_lock_force_released) {
   post("/v1/locks/x/acquire", R"({"owner":"a"})");
   const auto waiting = begin_post("/v1/locks/x/acquire", R"({"owner":"b","wait":"5s"})");
   EXPECT_EQ(post("/v1/lock-owners/b/cancel", R"({"ticket":9})").body, "{\"cancelled\":false}\n");
@@ -200,7 +200,7 @@ TEST_F(LocksOverHttp, a_wait_is_cancelled_and_a_lock_is_broken) {
   EXPECT_EQ(say(Method::kGet, "/v1/locks/x").status, 404);
 }
 
-TEST_F(LocksOverHttp, the_calls_of_older_services_work) {
+TEST_F(LocksOverHttp, the_legacy_routes_still_work) {
   EXPECT_TRUE(has(post("/lock", R"({"resource":"r","client_id":"c1","mode":"SHARED"})"),
                   R"("granted":true,"token":1)"));
   EXPECT_EQ(
@@ -217,14 +217,14 @@ TEST_F(LocksOverHttp, the_calls_of_older_services_work) {
   EXPECT_EQ(post("/unlock", R"({"resource":"r","client_id":"c1"})").status, 404);
 }
 
-TEST_F(LocksOverHttp, domains_are_apart) {
+TEST_F(LocksOverHttp, lock_domains_are_isolated) {
   EXPECT_EQ(post("/v1/locks/x/acquire?domain=3", R"({"owner":"a"})").status, 200);
   EXPECT_EQ(post("/v1/locks/x/acquire", R"({"owner":"b"})").status, 200);
   EXPECT_EQ(post("/v1/locks/x/acquire?domain=x", R"({"owner":"b"})").status, 400);
   EXPECT_EQ(post("/v1/locks/x/acquire?domain=1000001", R"({"owner":"b"})").status, 400);
 }
 
-TEST_F(LocksOverHttp, a_retry_with_its_key_enters_once) {
+TEST_F(LocksOverHttp, a_retry_with_the_same_idempotency_key_acquires_the_lock_once) {
   const TestHeaders key = {{"Idempotency-Key", "k1"}};
   const std::string body = R"({"owner":"a"})";
   const Response first = say(Method::kPost, "/v1/locks/x/acquire", body, key);
@@ -232,7 +232,7 @@ TEST_F(LocksOverHttp, a_retry_with_its_key_enters_once) {
   EXPECT_EQ(post("/v1/locks/x/release", R"({"owner":"a"})").body, "{\"left\":0}\n");
 }
 
-TEST_F(LocksOverHttp, what_is_wrong_is_told_and_changes_nothing) {
+TEST_F(LocksOverHttp, an_invalid_request_is_refused_and_changes_nothing) {
   const struct {
     const char* target;
     const char* body;
@@ -268,13 +268,13 @@ TEST_F(LocksOverHttp, what_is_wrong_is_told_and_changes_nothing) {
   EXPECT_EQ(say(Method::kGet, "/v1/locks").body, "{\"locks\":[],\"more\":false}\n");
 }
 
-TEST_F(LocksOverHttp, weather_is_passed_on) {
+TEST_F(LocksOverHttp, an_environment_error_is_passed_to_the_client) {
   group_.weather = Status(Code::kUnavailable, "no leader");
   EXPECT_EQ(post("/v1/locks/x/acquire", R"({"owner":"a","wait":"5s"})").status, 503);
   EXPECT_EQ(say(Method::kGet, "/v1/locks/x").status, 503);
 }
 
-TEST_F(LocksOverHttp, a_caller_is_asked_for_each_name) {
+TEST_F(LocksOverHttp, permissions_are_checked_for_each_lock_name) {
   const auto caller = std::make_shared<const Caller>(
       "ada", std::vector<Caller::Grant>{{static_cast<uint8_t>(state::ServiceId::kLock), false, 0,
                                          "a/", rights::kRead | rights::kWrite}});
@@ -303,7 +303,7 @@ TEST_F(LocksOverHttp, a_caller_is_asked_for_each_name) {
 
 // ---- watching -----------------------------------------------------------------------------------
 
-TEST_F(LocksOverHttp, a_watch_ends_when_its_caller_may_look_no_more) {
+TEST_F(LocksOverHttp, a_watch_ends_when_its_read_permission_is_revoked) {
   const auto watch = begin_watch("/v1/locks:watch?prefix=w/");
   watch->caught->bytes.clear();
   watch->the_request.caller = std::make_shared<const Caller>("ada", std::vector<Caller::Grant>());
@@ -316,7 +316,7 @@ TEST_F(LocksOverHttp, a_watch_ends_when_its_caller_may_look_no_more) {
   poll_watches();
 }
 
-TEST_F(LocksOverHttp, a_watch_tells_each_new_state) {
+TEST_F(LocksOverHttp, a_watch_reports_each_new_state) {
   post("/v1/locks/w/a/acquire", R"({"owner":"me"})");
   const auto watch = begin_watch("/v1/locks:watch?prefix=w/");
   const std::string first =
@@ -347,7 +347,7 @@ TEST_F(LocksOverHttp, a_watch_tells_each_new_state) {
   EXPECT_TRUE(timer_.idle()) << "nobody looks on any more";
 }
 
-TEST_F(LocksOverHttp, a_watch_that_is_woken_in_its_pause_looks_when_that_is_over) {
+TEST_F(LocksOverHttp, a_change_during_the_pause_of_a_watch_is_reported_after_the_pause) {
   const auto watch = begin_watch("/v1/locks:watch?prefix=");
   (void)watch->caught->read();
   post("/v1/locks/x/acquire", R"({"owner":"me"})");
@@ -359,7 +359,7 @@ TEST_F(LocksOverHttp, a_watch_that_is_woken_in_its_pause_looks_when_that_is_over
   EXPECT_NE(watch->caught->bytes.find(R"("name":"x")"), std::string::npos);
 }
 
-TEST_F(LocksOverHttp, a_watch_outlasts_a_time_without_replica_and_leader) {
+TEST_F(LocksOverHttp, a_watch_survives_a_period_without_a_replica_or_leader) {
   const auto watch = begin_watch("/v1/locks:watch?prefix=");
   (void)watch->caught->read();
   post("/v1/locks/x/acquire", R"({"owner":"me"})");
@@ -374,7 +374,7 @@ TEST_F(LocksOverHttp, a_watch_outlasts_a_time_without_replica_and_leader) {
   EXPECT_NE(watch->caught->bytes.find(R"("name":"x")"), std::string::npos);
 }
 
-TEST_F(LocksOverHttp, a_watch_of_one_lock_shows_who) {
+TEST_F(LocksOverHttp, a_watch_of_one_lock_shows_its_holders) {
   const auto watch = begin_watch("/v1/locks:watch?name=x", {{"Accept", "text/event-stream"}});
   EXPECT_EQ(watch->caught->bytes, "event: ready\ndata: {\"type\":\"ready\"}\n\n");
   watch->caught->bytes.clear();
@@ -390,7 +390,7 @@ TEST_F(LocksOverHttp, a_watch_of_one_lock_shows_who) {
   EXPECT_EQ(watch->caught->bytes, "") << "events have pings of their own";
 }
 
-TEST_F(LocksOverHttp, a_watch_of_more_locks_than_the_node_remembers_ends) {
+TEST_F(LocksOverHttp, a_watch_ends_if_it_covers_more_locks_than_the_node_can_track) {
   const auto watches = std::make_shared<LockWatches>(api_, clock_, timer_, 0);
   router_.add({.method = Method::kGet, .pattern = "/watch"},
               [&watches](const Request& request, const Responder& responder) {
@@ -407,7 +407,7 @@ TEST_F(LocksOverHttp, a_watch_of_more_locks_than_the_node_remembers_ends) {
   EXPECT_NE(all->caught->bytes.find(R"({"error":{"code":"resource_exhausted")"), std::string::npos);
 }
 
-TEST_F(LocksOverHttp, a_watch_shows_that_it_is_alive_and_does_not_outrun_its_reader) {
+TEST_F(LocksOverHttp, a_watch_sends_keepalives_and_respects_backpressure) {
   const auto watch = begin_watch("/v1/locks:watch?prefix=");
   watch->caught->bytes.clear();
   clock_.monotonic = clock_.monotonic + Duration::seconds(6);

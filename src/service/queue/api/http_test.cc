@@ -48,7 +48,7 @@ class QueuesOverHttp : public ::testing::Test {
   Router router_;
 };
 
-TEST_F(QueuesOverHttp, a_message_is_sent_taken_and_acknowledged) {
+TEST_F(QueuesOverHttp, a_message_can_be_produced_consumed_and_acknowledged) {
   EXPECT_EQ(post("jobs/a/messages?key=user-7&priority=3", "resize 4711").body,
             "{\"ids\":[1],\"known\":0}\n");
   EXPECT_EQ(post("jobs/a/consume", R"({"lease":"9s"})").body,
@@ -63,7 +63,7 @@ TEST_F(QueuesOverHttp, a_message_is_sent_taken_and_acknowledged) {
   EXPECT_TRUE(has(late, "lease_lost")) << late.body;
 }
 
-TEST_F(QueuesOverHttp, a_batch_has_all_that_belongs_to_a_message) {
+TEST_F(QueuesOverHttp, a_batch_supports_all_message_attributes) {
   const std::string bytes("\0\xff", 2);
   EXPECT_EQ(
       post("q/produce", R"({"messages":[{"body":"a","headers":{"type":"x"},"id":"7"},)"
@@ -91,7 +91,7 @@ TEST_F(QueuesOverHttp, a_batch_has_all_that_belongs_to_a_message) {
   EXPECT_TRUE(has(get("/q/messages?after=2"), R"("more":false)"));
 }
 
-TEST_F(QueuesOverHttp, a_waiting_call_is_answered_by_the_message) {
+TEST_F(QueuesOverHttp, a_long_poll_returns_when_a_message_arrives) {
   const auto waiting = begin(router_, Method::kPost, "/v1/queues/q/consume", R"({"wait":"20s"})");
   EXPECT_FALSE(waiting->answered);
   post("q/messages", "x");
@@ -104,7 +104,7 @@ TEST_F(QueuesOverHttp, a_waiting_call_is_answered_by_the_message) {
   EXPECT_EQ(in_vain->answer.body, "{\"messages\":[]}\n");
 }
 
-TEST_F(QueuesOverHttp, a_client_that_leaves_takes_nothing_with_it) {
+TEST_F(QueuesOverHttp, a_client_that_disconnects_consumes_no_message) {
   const auto waiting = begin(router_, Method::kPost, "/v1/queues/q/consume", R"({"wait":"20s"})");
   EXPECT_EQ(api_.waiters().waiting(), 1u);
   waiting->leave();
@@ -151,7 +151,7 @@ TEST_F(QueuesOverHttp, a_queue_is_made_changed_listed_and_removed) {
   EXPECT_EQ(get("/q").status, 404);
 }
 
-TEST_F(QueuesOverHttp, the_older_calls_take_a_message_away) {
+TEST_F(QueuesOverHttp, the_legacy_consume_route_needs_no_acknowledgement) {
   EXPECT_EQ(say(Method::kPost, "/queue/produce/jobs", "x").status, 200);
   say(Method::kHead, "/queue/consume/jobs");
   EXPECT_EQ(say(Method::kGet, "/queue/consume/jobs").body,
@@ -162,7 +162,7 @@ TEST_F(QueuesOverHttp, the_older_calls_take_a_message_away) {
   EXPECT_TRUE(has(get("/jobs"), R"("waiting":0,"delayed":0,"in_flight":0)"));
 }
 
-TEST_F(QueuesOverHttp, what_is_wrong_is_said_and_changes_nothing) {
+TEST_F(QueuesOverHttp, an_invalid_request_is_refused_and_changes_nothing) {
   const struct {
     Response response;
     int status;

@@ -20,7 +20,7 @@ TEST(http_form, the_file_of_a_form_is_found) {
             "SELECT 1;\r\n--\r\n");
 }
 
-TEST(http_form, another_body_is_the_file_itself) {
+TEST(http_form, a_body_that_is_not_a_form_is_used_as_the_file) {
   EXPECT_EQ(*file_in("", "SELECT 1"), "SELECT 1");
   EXPECT_EQ(*file_in("application/x-www-form-urlencoded", "SELECT 1"), "SELECT 1");
 }
