@@ -108,8 +108,6 @@ struct Page {  // the answer to scan
 
 // The answer to a Run, which is a batch of Redis commands (redis_verbs.h).
 struct Ran {
-  static constexpr Verb kInternal = {.name = {}, .text = {}, .version = 1, .levels = {0, 1}};
-  static constexpr Rule kSinceLevel1 = {.since = 1};
   enum class End : uint8_t {
     kDone = 0,
     // A blocking command such as BLPOP found no data, so the client must wait. `replies` has the
@@ -133,15 +131,14 @@ struct Ran {
   bool has_unacked_pop = false;
   uint64_t timeout_millis = 0;  // for kBlocked; 0 means no timeout
   std::string_view again = {};  // for kBlocked: the command to retry; empty if unchanged
-  // The keyspace hits and misses, for INFO. In the oldest format (level 0), they are only reported
-  // for queries, not for writes.
+  // The keyspace hits and misses, for INFO.
   redis::Lookups lookups = {};
   // The names of the destructive commands, such as FLUSHALL, that scripts have called. They go into
   // the audit log.
   std::vector<std::string_view> destructive = {};
   // The changes of this batch of commands have the revisions `first_revision` to `revision`. CLIENT
   // TRACKING with NOLOOP uses this range to recognize a client's own writes. `first_revision` is 0
-  // in a query, and at format level 0.
+  // in a query.
   Revision first_revision = {};
   std::vector<redis::ScriptCalls> script_calls = {};
   static void fields(auto& self, auto& io) {
@@ -155,8 +152,8 @@ struct Ran {
     io("hits", self.lookups.hits);
     io("misses", self.lookups.misses);
     io("destructive", self.destructive);
-    io("first_revision", self.first_revision, kSinceLevel1);
-    io("script_calls", self.script_calls, kSinceLevel1);
+    io("first_revision", self.first_revision);
+    io("script_calls", self.script_calls);
     if (self.end == End::kBlocked) {
       io("timeout_millis", self.timeout_millis);
       io("again", self.again);

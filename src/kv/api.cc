@@ -582,7 +582,7 @@ bool Api::has_absolute_expiry(const PutMany& command) {
 }
 
 void Api::insert_fingerprint(Run run, size_t at, std::string& body) {
-  run.level = 0;
+  run.level = state::kFirstLevel;
   run.is_clock_skewed = false;
   std::string original = body.substr(at);
   encode(run, original);

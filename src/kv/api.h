@@ -152,7 +152,7 @@ class Api {
     if (const Status known = command.check_known(); !known.ok()) {
       return done(Result<Ran>(Status(Code::kInvalidArgument, known.message())), Origin{});
     }
-    if (proposer_.is_clock_skewed() && !command.is_clock_skewed && proposer_.active_level() > 0) {
+    if (proposer_.is_clock_skewed() && !command.is_clock_skewed) {
       Run marked = command;
       marked.is_clock_skewed = true;
       return run(group, marked, options, std::forward<F>(done));
@@ -298,7 +298,7 @@ class Api {
       }
     }
     if constexpr (std::is_same_v<V, Run>) {
-      if ((command.level != 0 || command.is_clock_skewed) && !options.key.none()) {
+      if ((command.level != state::kFirstLevel || command.is_clock_skewed) && !options.key.none()) {
         insert_fingerprint(command, routing_bytes, body);
       }
     }

@@ -183,7 +183,7 @@ uint64_t SecondaryIndexes::plan(KeyspaceId keyspace, std::string_view key, std::
 
 void SecondaryIndexes::charge(std::string_view entry) const {
   constexpr uint64_t kEntryWork = 128;
-  work_ += level_ > 0 ? kEntryWork + entry.size() : 0;
+  work_ += kEntryWork + entry.size();
 }
 
 void SecondaryIndexes::write_planned() {
@@ -227,7 +227,7 @@ Status SecondaryIndexes::check_unique(KeyspaceId keyspace, std::string_view key,
                                       std::string_view value, Stamp at) const {
   const std::span<const Index> indexes = of(keyspace);
   const IndexedValues values = indexed_values(indexes, is_enforced, value, yielder_);
-  if (level_ > 0 && values.exceeded != nullptr) {
+  if (values.exceeded != nullptr) {
     return not_indexable(values.exceeded->name);
   }
   for (size_t number = 0; number < indexes.size(); ++number) {
@@ -252,7 +252,7 @@ Status SecondaryIndexes::check_unique(const PutMany& command, const ApplyContext
   std::vector<std::map<std::string, std::string_view>> owners(indexes.size());
   for (const PutMany::Item& item : command.items) {
     const IndexedValues values = indexed_values(indexes, is_enforced, item.value, yielder_);
-    if (level_ > 0 && values.exceeded != nullptr) {
+    if (values.exceeded != nullptr) {
       return not_indexable(values.exceeded->name);
     }
     for (size_t number = 0; number < indexes.size(); ++number) {
@@ -280,8 +280,7 @@ Status SecondaryIndexes::check_unique(const PutMany& command, const ApplyContext
 
 Result<bool> SecondaryIndexes::create(const CreateIndex& command, bool has_keys) {
   if (const Index* const index = find(command.keyspace, command.index)) {
-    if (level_ > 0 &&
-        (index->record.stage == Stage::kClearing || index->record.stage == Stage::kFailed)) {
+    if (index->record.stage == Stage::kClearing || index->record.stage == Stage::kFailed) {
       return Status(Code::kPreconditionFailed,
                     "the build of this index has failed; drop the index, and then create it again");
     }
@@ -394,7 +393,7 @@ bool SecondaryIndexes::build(KeyspaceId keyspace, Index& index, Stamp at, uint64
         {&index, 1}, [](const IndexRecord&) { return true; }, item.value, yielder_);
     const std::string& ordered = values.ordered.front();
     if (index.record.unique && item.expires > at &&
-        (ordered.empty() ? level_ > 0 && values.exceeded != nullptr
+        (ordered.empty() ? values.exceeded != nullptr
                          : is_taken(keyspace, prefix + ordered, index.record.cursor, at))) {
       index.record.stage = Stage::kClearing;
       break;

@@ -35,9 +35,6 @@ class SecondaryIndexes {
 
   explicit SecondaryIndexes(Table& table) : table_(table) {}
 
-  // Sets the format level of the following commands. At level 0, work() is not counted, and a
-  // unique index ignores the documents that it cannot check instead of refusing them.
-  void set_level(uint8_t level) { level_ = level; }
   // Sets the yielder of the current command, or null. Parsing a document of at least
   // kLargeDocumentBytes is followed by a yield, because a write may parse three of them.
   void set_yielder(state::Yielder* yielder) { yielder_ = yielder; }
@@ -107,7 +104,6 @@ class SecondaryIndexes {
   Table& table_;
   std::map<KeyspaceId, std::vector<Index>> indexes_;  // no list is empty
   std::vector<Planned> planned_;  // the changes from plan() that are not yet written
-  uint8_t level_ = state::kFormatLevel;
   state::Yielder* yielder_ = nullptr;
   mutable uint64_t work_ = 0;
 };

@@ -74,23 +74,19 @@ TEST_F(KvIndexes, building_a_unique_index_over_duplicates_fails_and_names_the_ke
   EXPECT_EQ(indexes.create(by_n, true).status().code(), Code::kPreconditionFailed);
 }
 
-TEST_F(KvIndexes, a_unique_index_refuses_uncheckable_values_from_format_level_1_on) {
+TEST_F(KvIndexes, a_unique_index_refuses_uncheckable_values) {
   const std::string too_long = R"({"n":")" + std::string(510, 'x') + R"("})";
   const std::string too_deep = R"({"n":1,"x":)" + std::string(33, '[') + std::string(33, ']') + "}";
   for (const std::string& value : {too_long, too_deep}) {
-    for (const bool is_strict : {false, true}) {
-      indexes.set_level(is_strict ? 1 : 0);
-      set("a", value);
-      ASSERT_TRUE(*indexes.create(by_n, true));
-      const Code code = is_strict ? Code::kTooLarge : Code::kOk;
-      EXPECT_EQ(indexes.check_unique(kShop, "b", value, {}).code(), code);
-      EXPECT_EQ(indexes.check_unique({.keyspace = kShop, .items = {{"b", value}}}, {}).code(),
-                code);
-      EXPECT_TRUE(indexes.check_unique(kShop, "b", "[[ not JSON", {}).ok());
-      EXPECT_TRUE(maintain(10));
-      EXPECT_EQ(indexes.find_ready(kShop, "n").ok(), !is_strict);
-      EXPECT_TRUE(indexes.drop({kShop, "n"}) && maintain(10));
-    }
+    set("a", value);
+    ASSERT_TRUE(*indexes.create(by_n, true));
+    EXPECT_EQ(indexes.check_unique(kShop, "b", value, {}).code(), Code::kTooLarge);
+    EXPECT_EQ(indexes.check_unique({.keyspace = kShop, .items = {{"b", value}}}, {}).code(),
+              Code::kTooLarge);
+    EXPECT_TRUE(indexes.check_unique(kShop, "b", "[[ not JSON", {}).ok());
+    EXPECT_TRUE(maintain(10));
+    EXPECT_FALSE(indexes.find_ready(kShop, "n").ok());
+    EXPECT_TRUE(indexes.drop({kShop, "n"}) && maintain(10));
   }
 }
 

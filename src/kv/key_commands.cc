@@ -140,7 +140,7 @@ void KeyCommands::find_item(KeyHandle& handle, const ApplyContext& context) {
        (keys_.next_expiry() <= context.at && keys_.spaces().has_quota(handle.keyspace)))) {
     (void)context.yielder->maybe_yield();
   }
-  if (context.level > 0 && keys_.must_stop()) {
+  if (keys_.must_stop()) {
     keys_.find_without_cleanup(handle, context.at);
   } else {
     keys_.find(handle, context.at);

@@ -70,8 +70,6 @@ bool Keys::begin(const ApplyContext& context) {
   if (work() >= limits::kKvEntryWorkBytesMax) {
     return false;
   }
-  level_ = context.level;
-  indexes_.set_level(level_);
   indexes_.set_yielder(context.yielder);
   log_.begin_command(context.at);
   return true;
@@ -135,8 +133,7 @@ void Keys::make_room(KeyspaceId keyspace, Stamp at) {
   uint64_t freed = 0;
   for (size_t left = limits::kExpireItemsMax;
        left > 0 && due_.next() <= at && freed < limits::kValueBytesMax; --left) {
-    if (const std::string_view key = due_.first_item();
-        level_ > 0 && parts_of(key).kind == RecordKind::kKey) {
+    if (const std::string_view key = due_.first_item(); parts_of(key).kind == RecordKind::kKey) {
       freed += key_record_of(*table_.find(key)).item.value_bytes;
     }
     expire_first();
@@ -147,8 +144,7 @@ void Keys::make_room(KeyspaceId keyspace, Stamp at) {
 Status Keys::check_room(KeyspaceId keyspace, uint64_t keys, int64_t bytes, Stamp at,
                         bool has_grown) const {
   Status status = spaces_.check_room(keyspace, keys, bytes, has_grown);
-  if (status.code() == Code::kQuotaExceeded && level_ > 0 && due_.next() <= at &&
-      spaces_.has_quota(keyspace) &&
+  if (status.code() == Code::kQuotaExceeded && due_.next() <= at && spaces_.has_quota(keyspace) &&
       spaces_.against_quota(parent_keyspace(keyspace)).expiring > 0) {
     status = Status(Reason::kOverloaded);
   }

@@ -86,7 +86,7 @@ class Keys {
     steps_ += steps;
     total_steps_ += steps;
   }
-  void charge_bulk_removal() { work_ += level_ > 0 ? kBulkRemovalWork : 0; }
+  void charge_bulk_removal() { work_ += kBulkRemovalWork; }
 
   // find() looks the key up for a write, and removes it if it has expired. open() decompresses its
   // value.
@@ -196,7 +196,6 @@ class Keys {
   uint64_t work_ = 0;
   uint64_t steps_ = 0;
   uint64_t total_steps_ = 0;
-  uint8_t level_ = 0;  // ApplyContext::level of the current command
   uint64_t expired_keys_ = 0;
   std::string stored_;  // the value of the current write, if it is compressed or copied
   Due due_;

@@ -290,7 +290,7 @@ Result<Ran> RedisPart::perform(const Run& run, redis::Session& session) {
   const bool is_only_here = session.store == nullptr || session.effects != nullptr;
   Ran ran{.held = conditions_hold(run, session.now) &&
                   !(is_only_here && may_have_come_and_gone(run, keys_.log().history()))};
-  if (run.level >= redis::kLevel1.number() && session.store != nullptr) {
+  if (session.store != nullptr) {
     ran.first_revision = log_.revision().next();
   }
   const bool is_atomic = run.kind == Run::Kind::kAtomic;
@@ -339,8 +339,7 @@ Result<Ran> RedisPart::perform(const Run& run, redis::Session& session) {
   ran.revision = log_.revision();
   ran.replies = replies_;
   ran.has_unacked_pop = has_unacked_pop_;
-  // Until all replicas are upgraded (level > 0), writes omit hits and misses, like older releases.
-  ran.lookups = session.store == nullptr || run.level > 0 ? session.lookups : redis::Lookups();
+  ran.lookups = session.lookups;
   return ran;
 }
 
@@ -915,11 +914,9 @@ std::string RedisPart::expire_fields_command(Stamp now) const {
   });
   std::string bytes;
   if (database.has_value()) {
-    kv::encode(Run{.keyspace = parent_keyspace(*database),
-                   .db = db_of(*database),
-                   .commands = commands,
-                   .level = redis::kLevel1.number()},
-               bytes);
+    kv::encode(
+        Run{.keyspace = parent_keyspace(*database), .db = db_of(*database), .commands = commands},
+        bytes);
   }
   return bytes;
 }

@@ -12,19 +12,18 @@
 
 #include "kv/batch_verbs.h"
 #include "redis/call.h"
+#include "state/machine.h"
 
 namespace quorate::kv {
 
 inline constexpr Rule kDbNumber = {.max = redis::kDatabases - 1};
 inline constexpr Rule kPopId = {.max = 32};
 inline constexpr Rule kPopIds = {.max = limits::kExpireItemsMax, .each = &kPopId};
-inline constexpr Rule kRunLevel = {.since = 1};
 
 // A batch of Redis commands, sent to a group as one command or query: a single command, a MULTI
 // transaction, or part of a client's pipeline. No other client's command runs in between.
 struct Run {
   using Answer = Ran;
-  static constexpr Verb kInternal = {.name = {}, .text = {}, .version = 1, .levels = {0, 1}};
   enum class Kind : uint8_t {
     // Independent commands. The group always runs the first command. It may stop before any later
     // command if the replies have grown too large or the batch has done too much work.
@@ -91,7 +90,7 @@ struct Run {
   std::string_view answer = {};
   // The format level (the version of the command set) at which all replicas must run the commands;
   // see redis::Session::level. For a client's commands, the node uses the cluster's active level.
-  uint8_t level = 0;
+  uint8_t level = state::kFirstLevel;
   bool is_clock_skewed = false;  // set by Api::run(); see redis::Session::is_clock_skewed
 
   [[nodiscard]] FieldError error() const;
@@ -109,7 +108,7 @@ struct Run {
     io("keyspace", self.keyspace, kParentKeyspace);
     io("db", self.db, kDbNumber);
     io("commands", self.commands);
-    io("level", self.level, kRunLevel);
+    io("level", self.level);
     if (self.kind == Kind::kEffects) {
       io("digest", self.digest);
       io("at", self.at);
@@ -119,7 +118,7 @@ struct Run {
     io("is_resp3", self.is_resp3);
     io("seed", self.seed);
     io("access", self.access);
-    io("is_clock_skewed", self.is_clock_skewed, kRunLevel);
+    io("is_clock_skewed", self.is_clock_skewed);
     if (self.is_speculative) {
       io("growth", self.growth);
       io("client", self.client);

@@ -96,8 +96,8 @@ void Node::shut_down() {
 // enabled that format. This check runs on the node that the client is connected to. It cannot run
 // on the group's leader, which may not know yet that the format has been enabled.
 void Node::propose(const state::Command& command, state::Done done) {
-  if (command.level > context_.active_level && !MUTANT(newer_commands_need_one_node)) {
-    // A node with a new data directory is at level 0 until it learns the level from the meta group.
+  if (command.level > active_level() && !MUTANT(newer_commands_need_one_node)) {
+    // A node with a new data directory has to learn the active level from the meta group.
     const bool is_level_known = context_.active_level > 0 || meta_state() != nullptr;
     const Status refusal =
         is_level_known

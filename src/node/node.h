@@ -77,7 +77,9 @@ class Node final : public state::Proposer,
     return requests_.read_here(id, service, mode);
   }
   [[nodiscard]] state::LocalRead read_if_leader(GroupId id, state::ServiceId service) override;
-  [[nodiscard]] uint8_t active_level() const override { return context_.active_level; }
+  [[nodiscard]] uint8_t active_level() const override {
+    return std::max(context_.active_level, state::kFirstLevel);
+  }
   [[nodiscard]] bool is_clock_skewed() const override {
     return is_clock_skewed_.has_value() ? *is_clock_skewed_ : is_skewed_with(judge_timestamps());
   }

@@ -125,7 +125,7 @@ TEST_F(UpgradeTest, a_node_that_does_not_know_the_format_level_yet_gives_a_retry
         });
     return code;
   };
-  EXPECT_EQ(refusal_at(kOlder), Code::kUnavailable);
+  EXPECT_EQ(refusal_at(kNewer), Code::kUnavailable);
   ASSERT_TRUE(settles(Duration::seconds(15))) << unfinished();
   EXPECT_EQ(refusal_at(kNewer), Code::kPreconditionFailed);
 }

@@ -212,8 +212,7 @@ Outcome Call::run(Arguments words, Reply& out) noexcept {
   if (inner != nullptr && error.empty()) {
     error = level_error(*inner, words, session.level);
   }
-  const bool is_counted =
-      inner != nullptr && (inner->flags & kInternal) == 0 && session.level >= kLevel1.number();
+  const bool is_counted = inner != nullptr && (inner->flags & kInternal) == 0;
   if (!error.empty()) {
     if (is_counted && (error == kNoRight || error == kCommandDenied)) {
       ++script_calls_of(session, *inner, words).denied;

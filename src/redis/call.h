@@ -118,7 +118,7 @@ struct Session {
   Db db = 0;
   // The format level (the version of the command set) to run at. During a rolling upgrade, replicas
   // with an older release execute the same commands, so all must behave exactly as at this level.
-  uint8_t level = 0;
+  uint8_t level = kLevel1.number();
   uint64_t seed = 0;                  // for random() in read-only commands
   state::Yielder* yielder = nullptr;  // may be null
   uint64_t steps_max = UINT64_MAX;
@@ -150,7 +150,7 @@ struct Session {
   // The names of the destructive commands, such as FLUSHALL, that scripts have called, without
   // duplicates. The audit log records them.
   std::vector<std::string_view> destructive = {};
-  std::vector<ScriptCalls> script_calls = {};  // empty at format level 0
+  std::vector<ScriptCalls> script_calls = {};
 };
 
 enum class Outcome : uint8_t {
@@ -208,12 +208,6 @@ class Call {
   // True if the argument exists and equals this word, ignoring case.
   [[nodiscard]] bool is(size_t at, std::string_view lower_word) const {
     return at < size() && is_word(arguments[at], lower_word);
-  }
-  // Like is() above, for an option that was added in a later release, whose format level is
-  // `since`. While the cluster runs at a lower level, this returns false. The command then fails
-  // with the same error as on a replica that still runs the older release.
-  [[nodiscard]] bool is(size_t at, std::string_view lower_word, Level since) const {
-    return session.level >= since.number() && is(at, lower_word);
   }
   [[nodiscard]] int64_t integer(size_t at, std::string_view error = kNotAnInteger) const;
 

@@ -169,8 +169,8 @@ class Level {
   constexpr explicit Level(uint8_t number, OfOptions of_options = nullptr)
       : number_(number), of_options_(of_options) {}
   // Use this for a command that gained options in a later release. `options` returns the format
-  // level that a call's options need. The command must parse those options with Call::is(at, word,
-  // level), so that old and new replicas both reject them until the cluster is upgraded.
+  // level that a call's options need. The command must treat them as unknown while Session::level
+  // is lower, so that old and new replicas both reject them until the cluster is upgraded.
   [[nodiscard]] constexpr Level with(OfOptions options) const { return Level(number_, options); }
 
   [[nodiscard]] constexpr uint8_t number() const { return number_; }
@@ -185,14 +185,11 @@ class Level {
 // A format level is a version of the command set. Once a level is released, its commands must never
 // change, because old and new replicas must execute them identically. A new command or option
 // belongs to the next level.
-inline constexpr Level kLevel0{0};
 inline constexpr Level kLevel1{1};
 
-// Returns the Redis version that we report to clients at this format level. Client libraries use
-// the version to decide which commands they can send.
-[[nodiscard]] constexpr std::string_view version_at(uint8_t level) {
-  return level < kLevel1.number() ? "7.0.15" : "7.4.0";
-}
+// The Redis version that we report. Client libraries use it to decide which commands they can send.
+// Scripts can read it, so changing it needs a new format level.
+inline constexpr std::string_view kRedisVersion = "7.4.0";
 
 struct Command {
   std::string_view name;  // lower case

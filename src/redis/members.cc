@@ -121,7 +121,7 @@ ScanOptions scan_options(Call& call, size_t at, bool has_type) {
       options.count = static_cast<uint64_t>(count);
     } else if (call.is(at, "match")) {
       options.pattern = Pattern(call, call[at + 1]);
-    } else if (call.command.name == "hscan" && call.is(at, "novalues", kLevel1)) {
+    } else if (call.command.name == "hscan" && call.is(at, "novalues")) {
       --at;  // this option has no value
     } else {
       Call::require(has_type && call.is(at, "type"), kSyntaxError);

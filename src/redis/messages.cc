@@ -175,17 +175,17 @@ constexpr Keys kListed = {.find = every_channel};
 constexpr Keys kCounted = {.find = channel_keys};
 
 constexpr Command kPubsub[] = {
-    {"channels", -2, kAnyState, kListed, kMessageGroup, "2.8.0", kLevel0,
+    {"channels", -2, kAnyState, kListed, kMessageGroup, "2.8.0", kLevel1,
      "Lists the channels that have subscribers.", list_channels<Subscription::kChannel>},
-    {"shardchannels", -2, kAnyState, kListed, kMessageGroup, "7.0.0", kLevel0,
+    {"shardchannels", -2, kAnyState, kListed, kMessageGroup, "7.0.0", kLevel1,
      "Lists the shard channels that have subscribers.", list_channels<Subscription::kShard>},
-    {"numsub", -2, kAnyState, kCounted, kMessageGroup, "2.8.0", kLevel0,
+    {"numsub", -2, kAnyState, kCounted, kMessageGroup, "2.8.0", kLevel1,
      "Counts the subscribers of channels.", count_channels<Subscription::kChannel>},
-    {"shardnumsub", -2, kAnyState, kCounted, kMessageGroup, "7.0.0", kLevel0,
+    {"shardnumsub", -2, kAnyState, kCounted, kMessageGroup, "7.0.0", kLevel1,
      "Counts the subscribers of shard channels.", count_channels<Subscription::kShard>},
-    {"numpat", 2, kAnyState, kNoKey, kMessageGroup, "2.8.0", kLevel0,
+    {"numpat", 2, kAnyState, kNoKey, kMessageGroup, "2.8.0", kLevel1,
      "Counts the patterns that have subscribers.", count_patterns},
-    {"help", 2, kAnyState, kNoKey, kMessageGroup, "6.2.0", kLevel0, "Lists the subcommands.",
+    {"help", 2, kAnyState, kNoKey, kMessageGroup, "6.2.0", kLevel1, "Lists the subcommands.",
      pubsub_help},
 };
 
@@ -198,7 +198,7 @@ constexpr Command kMessageCommands[] = {
      {.find = channel_key},
      kMessageGroup,
      "2.0.0",
-     kLevel0,
+     kLevel1,
      "Sends a message to the subscribers of a channel on all nodes.",
      publish<false>},
     {"spublish",
@@ -207,12 +207,12 @@ constexpr Command kMessageCommands[] = {
      {1, 1, 1, channel_key},
      kMessageGroup,
      "7.0.0",
-     kLevel0,
+     kLevel1,
      "Sends a message to the subscribers of a shard channel.",
      publish<true>},
-    {"pubsub", -2, 0, kNoKey, kMessageGroup, "2.8.0", kLevel0,
+    {"pubsub", -2, 0, kNoKey, kMessageGroup, "2.8.0", kLevel1,
      "Shows the subscriptions of all nodes.", nullptr, kPubsub},
-    {"_subscribe", 5, kInternal | kMayReplicate, kNoKey, kMessageGroup, "", kLevel0, "",
+    {"_subscribe", 5, kInternal | kMayReplicate, kNoKey, kMessageGroup, "", kLevel1, "",
      set_subscribers},
 };
 

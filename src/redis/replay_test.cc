@@ -258,7 +258,7 @@ void expect_coverage(const std::vector<Entry>& log, int level) {
 }
 
 TEST(replay, the_recorded_log_of_each_format_level_covers_its_writes_and_replays_identically) {
-  for (int level = 0; level <= state::kFormatLevel; ++level) {
+  for (int level = state::kFirstLevel; level <= state::kFormatLevel; ++level) {
     const std::vector<Entry> log = log_of(level);
     expect_coverage(log, level);
     const state::Registry registry = registry_with_kv();
@@ -307,13 +307,13 @@ TEST(levels, a_replica_halts_at_a_command_or_level_that_it_does_not_know) {
       "this release does not know one of its commands: there is no Redis command ";
   for (const Kind kind : {Kind::kPipeline, Kind::kAtomic, Kind::kBlocking, Kind::kEffects}) {
     EXPECT_EQ(halt_at(kv::Run{.kind = kind, .commands = unknown}),
-              why + "'future' at format level 0");
+              why + "'future' at format level 1");
   }
   EXPECT_EQ(halt_at(kv::Run{.kind = Kind::kAtomic, .commands = known, .otherwise = unknown}),
-            why + "'future' at format level 0");
+            why + "'future' at format level 1");
   EXPECT_EQ(
       halt_at(kv::Fenced{{verb::DomainId(), "l", Token(1)}, kv::Run{.commands = "\2\6xgroup\1x"}}),
-      why + "'xgroup x' at format level 0");
+      why + "'xgroup x' at format level 1");
   const kv::Run newer{.commands = known, .level = state::kFormatLevel + 1};
   EXPECT_NE(halt_at(newer).find("of format level"), std::string::npos);
   std::string body;

@@ -36,7 +36,7 @@ class Rig {
                             .access = access,
                             .growth = growth,
                             .pop_id = pop_id,
-                            .level = level}),
+                            .level = state::kFormatLevel}),
         body);
     const uint64_t digest = leader.digest();
     const state::ApplyContext context{.at = now, .index = ++index_, .yielder = yielder};
@@ -92,7 +92,6 @@ class Rig {
   state::HostedMachine<kv::State> leader{kv::State::Options{.make_interpreter = make_lua}};
   Stamp now = Stamp::from_millis(1'700'000'000'000);
   Db db = 0;
-  uint8_t level = state::kFormatLevel;
   bool is_resp3 = false;
   bool checks_invariants = true;  // the check visits every row
   Access access;

@@ -85,15 +85,15 @@ void get_setting(Call& call) {
 constexpr uint32_t kAlways = kFast | kLoading | kStale;
 
 constexpr Command kServerCommands[] = {
-    {"ping", -1, kFast, kNoKey, "connection", "1.0.0", kLevel0, "Returns PONG, or its argument.",
+    {"ping", -1, kFast, kNoKey, "connection", "1.0.0", kLevel1, "Returns PONG, or its argument.",
      ping},
-    {"echo", 2, kAlways, kNoKey, "connection", "1.0.0", kLevel0, "Returns its argument.", echo},
-    {"select", 2, kAlways | kSelectsDb, kNoKey, "connection", "1.0.0", kLevel0,
+    {"echo", 2, kAlways, kNoKey, "connection", "1.0.0", kLevel1, "Returns its argument.", echo},
+    {"select", 2, kAlways | kSelectsDb, kNoKey, "connection", "1.0.0", kLevel1,
      "Selects a database, from 0 to 15.", select_db},
-    {"time", 1, kAlways, kNoKey, "server", "2.6.0", kLevel0, "Returns the time of the cluster.",
+    {"time", 1, kAlways, kNoKey, "server", "2.6.0", kLevel1, "Returns the time of the cluster.",
      tell_time},
-    {"_set", 3, kInternal | kMayReplicate, kNoKey, "server", "", kLevel0, "", put_setting},
-    {"_get", 2, kInternal, kNoKey, "server", "", kLevel0, "", get_setting},
+    {"_set", 3, kInternal | kMayReplicate, kNoKey, "server", "", kLevel1, "", put_setting},
+    {"_get", 2, kInternal, kNoKey, "server", "", kLevel1, "", get_setting},
 };
 
 }  // namespace

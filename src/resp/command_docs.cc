@@ -73,17 +73,13 @@ bool has_movable_keys(const Table::Entry& entry) {
           entry.row->first_key == 0 && entry.row->group != "pubsub");
 }
 
-// Returns the flags that COMMAND reports, adjusted to the meanings that they have in Redis. Some
-// depend on the features that the cluster has enabled, that is, on its format `level`.
-uint32_t reported_flags(const Table::Entry& entry, uint8_t level) {
+// Returns the flags that COMMAND reports, adjusted to the meanings that they have in Redis.
+uint32_t reported_flags(const Table::Entry& entry) {
   const Row& row = *entry.row;
   uint32_t flags = row.action.routing == Routing::kContainer ? 0 : row.flags;
   // Do not report "noscript" if scripts can call the command. A command may be implemented both by
-  // the connection and by the state machine (entry.command), and scripts call the latter. From
-  // format level 1 on, scripts can also call blocking commands.
-  if (entry.command != nullptr &&
-      ((entry.command->flags & kNoScript) == 0 ||
-       ((flags & kBlocking) != 0 && level >= redis::kLevel1.number()))) {
+  // the connection and by the state machine (entry.command), and scripts call the latter.
+  if (entry.command != nullptr && (entry.command->flags & kNoScript) == 0) {
     flags &= ~uint32_t{kNoScript};
   }
   // We only set kWrite for commands that change keys, but Redis also reports FUNCTION LOAD and
@@ -94,8 +90,8 @@ uint32_t reported_flags(const Table::Entry& entry, uint8_t level) {
   return flags;
 }
 
-std::vector<std::string_view> flags_of(const Table::Entry& entry, uint8_t level) {
-  const uint32_t flags = reported_flags(entry, level);
+std::vector<std::string_view> flags_of(const Table::Entry& entry) {
+  const uint32_t flags = reported_flags(entry);
   std::vector<std::string_view> names;
   if (has_movable_keys(entry)) {
     names.emplace_back("movablekeys");
@@ -178,7 +174,7 @@ void write_key_specs(const Row& row, Reply& reply) {
   write_spec("range", {{"lastkey", last}, {"keystep", row.key_step}, {"limit", 0}}, reply);
 }
 
-void write_info(const Table::Entry& entry, uint8_t level, Reply& reply) {
+void write_info(const Table::Entry& entry, Reply& reply) {
   if (reply.is_full()) {
     return;  // the connection will discard the reply
   }
@@ -186,7 +182,7 @@ void write_info(const Table::Entry& entry, uint8_t level, Reply& reply) {
   reply.array(10);
   reply.bulk(entry.name);
   reply.integer(row.arity);
-  const std::vector<std::string_view> flags = flags_of(entry, level);
+  const std::vector<std::string_view> flags = flags_of(entry);
   reply.set(flags.size());
   for (const std::string_view flag : flags) {
     reply.simple(flag);
@@ -203,7 +199,7 @@ void write_info(const Table::Entry& entry, uint8_t level, Reply& reply) {
   write_key_specs(row, reply);
   reply.array(entry.subcommands.size());
   for (const Table::Entry* subcommand : entry.subcommands) {
-    write_info(*subcommand, level, reply);
+    write_info(*subcommand, reply);
   }
 }
 
@@ -247,7 +243,7 @@ void run_command(Client& client, Arguments, Reply& reply) {
   const std::vector<Table::Entry*>& commands = client.context().table.commands();
   reply.array(commands.size());
   for (const Table::Entry* entry : commands) {
-    write_info(*entry, client.context().active_level(), reply);
+    write_info(*entry, reply);
   }
 }
 
@@ -266,7 +262,7 @@ void run_command_info(Client& client, Arguments arguments, Reply& reply) {
     if (entry == nullptr) {
       reply.null();
     } else {
-      write_info(*entry, client.context().active_level(), reply);
+      write_info(*entry, reply);
     }
   }
 }
@@ -345,7 +341,7 @@ std::vector<std::string_view> keys_of(Client& client, Arguments whole, const Row
                        .keys = {row.first_key, row.last_key, row.key_step},
                        .group = {},
                        .since = {},
-                       .level = redis::kLevel0,
+                       .level = redis::kLevel1,
                        .summary = {}};
   redis::KeyUses uses;
   if (row.group != "pubsub" || row.first_key != 0) {

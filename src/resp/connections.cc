@@ -161,7 +161,7 @@ void write_hello(Client& client, Reply& reply) {
   const Context& context = client.context();
   reply.map(context.is_sentinel ? 6 : 7);
   reply.field("server", "redis");
-  reply.field("version", redis::version_at(client.context().active_level()));
+  reply.field("version", redis::kRedisVersion);
   reply.field("proto", reply.protocol());
   reply.field("id", client.connection().id());
   if (context.is_sentinel) {

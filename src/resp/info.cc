@@ -40,7 +40,7 @@ void add_server(const Facts& facts, Page& page) {
   const Context& context = facts.context;
   const ClusterView view = facts.context.topology.view();
   const auto uptime = static_cast<uint64_t>((context.clock.now() - context.begun).millis() / 1'000);
-  page.line("redis_version", redis::version_at(context.active_level()));
+  page.line("redis_version", redis::kRedisVersion);
   page.line("redis_mode", context.is_sentinel ? "sentinel"
                           : facts.is_cluster  ? "cluster"
                                               : "standalone");

@@ -15,7 +15,7 @@ namespace {
 
 // The first byte of a payload is its format level (the version of the command set) plus this value.
 // That byte is thus never zero, and zeroed data cannot pass as a valid payload.
-constexpr uint8_t kFirstLevel = 1;
+constexpr uint8_t kLevelOffset = 1;
 constexpr uint8_t kServiceMask = 0x0f;
 constexpr uint8_t kHasSession = 0x10;
 constexpr uint8_t kHasKey = 0x20;
@@ -63,14 +63,14 @@ CommandKey CommandKey::in_epoch(uint64_t epoch) const {
 }
 
 uint8_t BatchWriter::level() const {
-  return empty() ? 0 : static_cast<uint8_t>(static_cast<uint8_t>(payload_.front()) - kFirstLevel);
+  return empty() ? 0 : static_cast<uint8_t>(static_cast<uint8_t>(payload_.front()) - kLevelOffset);
 }
 
 void BatchWriter::add(const BatchCommand& command) {
   const auto service = static_cast<uint8_t>(command.service);
   ASSERT(service < kServicesMax);
   ShortWriter<1 + kHeaderBytesMax> writer;
-  const auto level = static_cast<uint8_t>(kFirstLevel + command.level);
+  const auto level = static_cast<uint8_t>(kLevelOffset + command.level);
   if (count_++ == 0) {
     writer.u8(level);
   } else if (static_cast<uint8_t>(payload_.front()) < level) {
@@ -100,10 +100,10 @@ std::string BatchWriter::build() {
 
 BatchReader::BatchReader(std::string_view payload) : reader_(payload) {
   const uint8_t level = reader_.u8();
-  if (level < kFirstLevel) {
+  if (level < kLevelOffset) {
     reader_.fail();
   } else {
-    level_ = level - kFirstLevel;
+    level_ = level - kLevelOffset;
   }
 }
 

@@ -275,7 +275,7 @@ Status GroupMachine::apply_one(BatchCommand& command, const ApplyContext& contex
 // from expensive ones (kv/keys.h). The cache's commands cost nothing, and their senders rely on
 // every logged command taking effect.
 bool GroupMachine::is_entry_full(ServiceId service) const {
-  if (entry_steps_ <= kEntryOwnStepsMax || level_ == 0 || service == ServiceId::kCache) {
+  if (entry_steps_ <= kEntryOwnStepsMax || service == ServiceId::kCache) {
     return false;
   }
   const uint64_t own = service_steps_[static_cast<size_t>(service)];

@@ -114,14 +114,13 @@ class EntryBudget : public ::testing::Test, private AnswerSink, private Pace {
   }
   // Each letter is a command: (k)eys, (l)ocks, (q)ueues or (c)ache. Capitals are slow commands.
   // Returns the letters, with a dash for each command that was refused as overloaded.
-  std::string apply(std::string_view letters, uint8_t level = 1, CommandKey last_key = {}) {
+  std::string apply(std::string_view letters, CommandKey last_key = {}) {
     BatchWriter batch;
     for (const char& letter : letters) {
       const size_t kind = std::string_view("klqcKLQ").find(letter);
       batch.add({.service = static_cast<ServiceId>(1 + kind % 4),
                  .key = &letter == &letters.back() ? last_key : CommandKey(),
-                 .body = kind < 4 ? "quick" : "slow",
-                 .level = level});
+                 .body = kind < 4 ? "quick" : "slow"});
     }
     const std::string payload = batch.build();
     const ApplyContext context = {Stamp::from_millis(1), ++index_};
@@ -166,13 +165,11 @@ TEST_F(EntryBudget, all_services_together_have_a_limit_too) {
 
 TEST_F(EntryBudget, queries_during_a_yield_do_not_count_against_the_budget) { EXPECT_EQ(apply("lllll"), "lllll"); }
 
-TEST_F(EntryBudget, there_is_no_limit_at_format_level_0) { EXPECT_EQ(apply("LLLL", 0), "LLLL"); }
-
 TEST_F(EntryBudget, a_budget_refusal_is_not_stored_and_does_not_hide_a_stored_response) {
   const CommandKey key = CommandKey::of("key");
-  EXPECT_EQ(apply("LLl", 1, key), "LL-");
-  EXPECT_EQ(apply("l", 1, key), "l");
-  EXPECT_EQ(apply("LLl", 1, key), "LLl");
+  EXPECT_EQ(apply("LLl", key), "LL-");
+  EXPECT_EQ(apply("l", key), "l");
+  EXPECT_EQ(apply("LLl", key), "LLl");
 }
 
 TEST(group_machine, a_release_with_different_error_messages_reaches_the_same_state) {

@@ -53,6 +53,9 @@ inline constexpr ServiceId kFenceIssuer = ServiceId::kLock;
 //   - if a replica gets an entry above its own level, it stops applying its group instead of
 //     skipping the entry and differing from the others from then on.
 inline constexpr uint8_t kFormatLevel = 1;
+// The level of the first release. It is active in every cluster, so a command that needs no later
+// level may leave Command::level unset.
+inline constexpr uint8_t kFirstLevel = 1;
 
 // Returns the error message for a request that uses a new feature before the cluster's upgrade has
 // been finalized. `what` names the request, and `level` is the format level that it needs.
@@ -72,7 +75,7 @@ inline constexpr uint64_t kCommandWorkMax = 500'000;
 // The work budget of a log entry, in steps of about 100 ns (Hosted::steps()). A command is refused
 // as overloaded if the earlier commands of its entry have exceeded one of these limits. The first
 // is for the command's own service. The second is for all other services together, and is larger,
-// so that an overloaded service rarely affects the others. Both are part of format level 1.
+// so that an overloaded service rarely affects the others. Both are part of the log's format.
 inline constexpr uint64_t kEntryOwnStepsMax = 5'000'000;
 inline constexpr uint64_t kEntryOtherStepsMax = 20'000'000;
 

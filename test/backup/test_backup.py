@@ -436,7 +436,6 @@ def test_a_live_restore_meets_expiring_fields_and_new_keys(directory, tmp_path):
     path, count = str(tmp_path / "all.qb"), 4_000
     with Cluster(directory, count=1, settings={"cluster.partitions": 1}) as cluster:
         client = redis.Redis(port=cluster.start().nodes[1].resp, socket_timeout=30)
-        cluster.wait(lambda: "" if client.info()["redis_version"] >= "7.4" else "it is at level 0")
         with client.pipeline(transaction=False) as batch:
             for number in range(count):  # one hash expires in every millisecond
                 batch.hset(f"h{number}", "f", 1).hpexpire(f"h{number}", number + 1, "f")
@@ -458,7 +457,6 @@ def test_a_restore_does_not_count_expired_keys_as_stored(directory, tmp_path, op
     path = str(tmp_path / "all.qb")
     with Cluster(directory, count=1, settings={"cluster.partitions": 1}) as cluster:
         client = redis.Redis(port=cluster.start().nodes[1].resp, socket_timeout=30)
-        cluster.wait(lambda: "" if client.info()["redis_version"] >= "7.4" else "it is at level 0")
         client.pipeline().set("k1", 1).sadd("k2", 1).set("k3", 1, ex=3).execute()
         client.pipeline().hset("k4", "f", 1).hexpire("k4", 3, "f").execute()
         assert run(cluster, "backup", path).returncode == 0
@@ -476,7 +474,6 @@ def test_the_latest_possible_expiry_of_a_field_is_not_shifted(directory, tmp_pat
     path, latest = str(tmp_path / "all.qb"), 2**46 - 1
     with Cluster(directory, count=1, settings={"cluster.partitions": 1}) as cluster:
         client = redis.Redis(port=cluster.start().nodes[1].resp, socket_timeout=30)
-        cluster.wait(lambda: "" if client.info()["redis_version"] >= "7.4" else "it is at level 0")
         client.pipeline().hset("h", "f", 1).hpexpireat("h", latest, "f").execute()
         assert run(cluster, "backup", path).returncode == 0
         client.flushall()

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The documented format versions match the code, and the programs reject newer versions."""
+"""The documented format versions match the code, and the programs reject other versions."""
 import pathlib
 import random
 import re
@@ -15,6 +15,9 @@ ROOT = pathlib.Path(__file__).resolve().parents[2]
 PAGE = ROOT / "docs/formats/README.md"
 ENGINE = pathlib.Path(BINARY).with_name("quorate-stream")
 CONSTANT = re.compile(r"constexpr (?:char|uint\d+_t) (k\w*(?:Version|Format|FormatLevel)) = (\d+);")
+# The last versions of the development builds with format level 0. Their logs and snapshots have
+# another meaning, so no later build may accept them.
+OLD_DIRECTORY, OLD_BACKUP, OLD_HELLO = 13, 4, 5
 
 
 def crc32c(data):
@@ -61,13 +64,14 @@ def test_the_page_lists_each_version_of_the_code():
     assert listed == found
 
 
-@pytest.mark.parametrize("step, said", [(1, "by a newer version"), (-1, "by an earlier build")])
-def test_a_node_refuses_a_directory_of_another_version(single, step, said):
+@pytest.mark.parametrize("version, said", [(255, "by a newer version"),
+                                           (OLD_DIRECTORY, "by an earlier build")])
+def test_a_node_refuses_a_directory_of_another_version(single, version, said):
     node = single.nodes[1]
     node.stop()
     for name in ("identity", "identity.copy"):
         body = bytearray((node.data / name).read_bytes()[:-4])
-        body[4] += step
+        body[4] = version
         (node.data / name).write_bytes(body + crc32c(body))
     assert said in refusal_of(node)
 
@@ -91,9 +95,10 @@ def test_a_node_refuses_a_snapshot_of_a_later_version(single):
     assert "a snapshot has version 2, which this release does not know" in refusal_of(node)
 
 
-def test_a_node_refuses_a_peer_of_a_later_version(single):
+@pytest.mark.parametrize("version", [OLD_HELLO, 0xFFFF])
+def test_a_node_refuses_a_peer_of_another_version(single, version):
     node = single.nodes[1]
-    hello = b"QRTE" + struct.pack("<HHQQII", 0xFFFF, 0, 0, 5, 2, 1)
+    hello = b"QRTE" + struct.pack("<HHQQII", version, 0, 0, 5, 2, 1)
     with socket.create_connection((node.host, node.raft), timeout=30) as peer:
         peer.sendall(hello + crc32c(hello))
         while peer.recv(4096):  # the node sends its hello, then closes
@@ -101,7 +106,7 @@ def test_a_node_refuses_a_peer_of_a_later_version(single):
     single.wait(lambda: "" if "another version of the protocol" in node.log_text() else "no word")
 
 
-@pytest.mark.parametrize("other", [3, 5])
+@pytest.mark.parametrize("other", [OLD_BACKUP, 255])
 def test_a_backup_or_an_archive_of_another_format_is_refused(single, tmp_path, other):
     at = ["--node", f"127.0.0.1:{single.nodes[1].http}"]
     old, new = tmp_path / "base-00000001.qb", tmp_path / "base-00000002.qb"
@@ -113,7 +118,7 @@ def test_a_backup_or_an_archive_of_another_format_is_refused(single, tmp_path, o
                   ["restore", tmp_path], ["backup", "follow", tmp_path]):
         done = run(*words, *at)
         assert done.returncode == 1, words
-        assert f"{new} has format {other}, and this release reads format 4" in done.stderr, words
+        assert f"{new} has format {other}, and this release reads format" in done.stderr, words
 
 
 @pytest.mark.skipif(not ENGINE.exists(), reason="run ./dev build stream")

@@ -22,6 +22,7 @@ HERE = pathlib.Path(__file__).resolve().parent
 ROOT = HERE.parents[1]
 sys.path += [str(ROOT / "test/support"), str(ROOT / "test/redis")]
 
+import baseline
 import redis
 from cluster import BINARY, STOP_WITHIN, Cluster
 from redis_random import ONE_GROUP, random_commands, run_all
@@ -37,7 +38,7 @@ FINALIZE = "quorate cluster upgrade finalize"
 
 def build_baseline():
     """Builds the commit that the file `baseline` names, and returns the path of its server."""
-    commit = (HERE / "baseline").read_text().strip()
+    commit = baseline.COMMIT
     tree = ROOT / "build/baseline" / commit
     server = tree / "build/release/quorate"
     if not server.exists():
@@ -258,6 +259,9 @@ def main():
     parser.add_argument("--cycles", type=int, default=30, help="from old to new and back (30)")
     parser.add_argument("--old", type=pathlib.Path, help="a server to use instead of the baseline")
     options = parser.parse_args()
+    if not baseline.EXISTS:
+        print(f"skipped: {baseline.SKIP_REASON}")
+        return 0
     old = (options.old or build_baseline()).resolve()
     compare_releases((old, BINARY, old), options.cycles)
     compare_releases((BINARY, old, BINARY), options.cycles)

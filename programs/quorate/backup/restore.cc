@@ -115,7 +115,7 @@ class Installer {
     const bool is_first = sent.bytes == 0;
     sent.bytes += piece.size();
     const Status status = send(is_last ? target.add("last", "true") : target, std::move(piece));
-    if (status.code() == Code::kInvalidArgument && sent.level > 0 && is_first) {
+    if (status.code() == Code::kInvalidArgument && sent.level > state::kFirstLevel && is_first) {
       return status.saying("the backup has format level " + std::to_string(sent.level) +
                            ", which the cluster does not support; upgrade the cluster first");
     }

@@ -37,10 +37,7 @@ size_t size_of(const Strings& words) {
 Result<std::vector<ReplyTree>> read_field_expiries(Peer& source,
                                                    const std::vector<Strings>& commands) {
   Result<std::vector<ReplyTree>> replies = source.run(commands);
-  // A Quorate cluster that was upgraded from a release without HPEXPIRETIME rejects the command
-  // with kPreconditionFailed until the upgrade is finalized.
-  const Code code = replies.status().code();
-  if (code == Code::kInvalidArgument || code == Code::kPreconditionFailed ||
+  if (replies.status().code() == Code::kInvalidArgument ||
       (replies.ok() && !replies->empty() && replies->front().is_error() &&
        replies->front().text.starts_with("ERR unknown command"))) {
     return std::vector<ReplyTree>(commands.size());

@@ -97,12 +97,11 @@ TEST_F(PacerTest, commands_on_the_same_key_do_not_overtake_a_large_command) {
 
 TEST_F(PacerTest, a_command_with_an_idempotency_key_does_not_overtake_a_large_command) {
   lead();
-  ASSERT_TRUE(run_until(Duration::seconds(5), [this] { return node_->active_level() > 0; }));
   set("a", "1" + large_);
   set("b", "2" + large_);
   std::string commands;
   redis::append_command(std::vector<std::string_view>{"set", "b", "3"}, commands);
-  kv_->run(kGroup, {.commands = commands, .level = 1},
+  kv_->run(kGroup, {.commands = commands, .is_clock_skewed = true},
            {.key = state::scoped_key({"", "set", "b"}, "id")}, [](const auto&, const auto&) {});
   run_for(Duration::seconds(1));
   EXPECT_EQ(values("ab"), "13");

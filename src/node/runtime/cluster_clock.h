@@ -75,8 +75,7 @@ class ClusterClock final : public env::Clock {
   // Appends three values to a heartbeat: this machine's system clock, the cluster time (0 if there
   // is none yet), and the error of the cluster time that this node has yet to correct.
   void write_reading(std::string& out) const;
-  // Processes the output of a peer's write_reading(). Bytes that cannot be decoded are ignored,
-  // because the heartbeats of older releases contain no clock readings.
+  // Processes the output of a peer's write_reading(). Bytes that cannot be decoded are ignored.
   void on_reading(NodeId peer, std::string_view bytes, Instant now);
   void forget(NodeId peer) { machines_.erase(peer); }
 

@@ -118,7 +118,7 @@ struct Context {
   // The time at which the node began to handle the current event. Lease checks must read the clock
   // instead, because this value may be stale.
   Instant now;
-  uint8_t active_level = 0;  // see Proposer::active_level()
+  uint8_t active_level = 0;  // see Proposer::active_level(); 0 until the node has learned it
   Counters counters;
   Retries retries;
   std::optional<RequestTimeout> request_timeout;

@@ -22,7 +22,7 @@ struct Copy {
 // readable copy is the newest.
 constexpr Copy kCopies[] = {{"identity", "identity.new"}, {"identity.copy", "identity.copy.new"}};
 constexpr uint32_t kMagic = 0x51524944;  // "DIRQ"
-constexpr uint8_t kIdentityVersion = 13;
+constexpr uint8_t kIdentityVersion = 14;
 constexpr size_t kBytesMax = 256 + 5 * (size_t{limits::kGroupsMax} + 1);
 constexpr const char* kProgramName = "version";
 constexpr size_t kProgramBytesMax = 100;
@@ -43,9 +43,7 @@ std::string encode(const Identity& identity) {
   for (const GroupId id : identity.suspects) {
     writer.id(id);
   }
-  if (identity.level != 0) {
-    writer.u8(identity.level);
-  }
+  writer.u8(identity.level);
   writer.u32(crc32c(bytes));
   return bytes;
 }
@@ -71,7 +69,8 @@ Result<Identity> decode_identity(std::string_view bytes) {
     return Status(
         Code::kCorrupted,
         "the data directory was written by an earlier build, in a log format that is no longer "
-        "supported; make a backup with that build, and restore it into a new cluster");
+        "supported; run 'quorate kv export' with that build, and import the keys into a new "
+        "cluster");
   }
   Identity identity;
   identity.cluster_id = reader.u64();
@@ -82,7 +81,7 @@ Result<Identity> decode_identity(std::string_view bytes) {
   for (uint64_t left = reader.count(1); left > 0; --left) {
     identity.suspects.push_back(reader.id<GroupId>());
   }
-  identity.level = reader.left() > 0 ? reader.u8() : 0;
+  identity.level = reader.u8();
   if (!reader.done()) {
     return damaged;
   }

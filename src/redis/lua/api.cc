@@ -254,15 +254,6 @@ std::string_view take_words(lua_State* lua, Job& job) {
                            : "";
 }
 
-// True if an XREAD or XREADGROUP command has the BLOCK option.
-bool asks_to_block(Arguments words) {
-  size_t at = 1;
-  while (at < words.size() && !is_word(words[at], "streams") && !is_word(words[at], "block")) {
-    at += is_word(words[at], "group") ? 3 : 1;
-  }
-  return at < words.size() && is_word(words[at], "block");
-}
-
 std::string_view command_error(const Job& job) {
   static constexpr char kNotAllowed[] = "ERR This Redis command is not allowed from script";
   std::string error;
@@ -276,17 +267,8 @@ std::string_view command_error(const Job& job) {
                ? kNotAllowed
                : "ERR Unknown Redis command called from script";
   }
-  // A blocking command in a script times out immediately, as in a transaction. While the cluster's
-  // format version (`level`) is still 0, calling it is an error, as in older releases.
-  const bool times_out =
-      (command->flags & kBlocking) != 0 && job.call.session.level >= kLevel1.number();
-  if (!times_out && (command->flags & kNoScript) != 0) {
+  if ((command->flags & kNoScript) != 0) {
     return kNotAllowed;
-  }
-  if (!times_out && command->name.starts_with("xread") && asks_to_block(job.words)) {
-    return command->name == "xread"
-               ? "ERR xread command is not allowed with BLOCK option from scripts"
-               : "ERR xreadgroup command is not allowed with BLOCK option from scripts";
   }
   return command->may_change() && !job.invocation.may_write
              ? "ERR Write commands are not allowed from read-only scripts."
@@ -307,8 +289,7 @@ int call_command(lua_State* lua) {
   job.text.clear();
   Reply reply(job.text, job.protocol, limits::kRedisReplyBytesMax);
   if (error.empty() && is_word(job.words[0], "info")) {
-    reply.verbatim("# Server\r\nredis_version:" + std::string(version_at(job.call.session.level)) +
-                   "\r\n");
+    reply.verbatim("# Server\r\nredis_version:" + std::string(kRedisVersion) + "\r\n");
   } else if (!error.empty() || !(error = command_error(job)).empty()) {
     reply.error(error);
   } else if (const Outcome outcome = job.call.run(job.words, reply); outcome != Outcome::kDone) {
@@ -504,18 +485,15 @@ void add_numbers(lua_State* lua, std::initializer_list<std::pair<const char*, in
 }
 
 // Provides redis.REDIS_VERSION and redis.REDIS_VERSION_NUM, as the __index metamethod of the table
-// `redis`. They cannot be constants, because the reported version changes when a cluster upgrade is
-// finalized, and scripts use it to choose their commands.
+// `redis`. With `kIsStrict`, reading any other missing field is an error.
 template <bool kIsStrict>
 int find_version(lua_State* lua) {
-  const Job& job = Sandbox::of(lua).job();
   const char* const name = lua_isstring(lua, 2) != 0 ? lua_tostring(lua, 2) : "";
-  const std::string_view version = version_at(job.call.session.level);
   if (std::string_view(name) == "REDIS_VERSION") {
-    push_text(lua, version);
+    push_text(lua, kRedisVersion);
   } else if (std::string_view(name) == "REDIS_VERSION_NUM") {
     int number = 0;  // one byte for each part of the version
-    for (const char c : version) {
+    for (const char c : kRedisVersion) {
       number = c == '.' ? number << 8 : (number & ~0xff) + (number & 0xff) * 10 + (c - '0');
     }
     lua_pushinteger(lua, number);

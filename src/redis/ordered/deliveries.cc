@@ -61,9 +61,9 @@ Reading::Reading(Call& call) : call_(call) {
   const size_t left = call.size() - at - 1;
   Call::require(left > 0, kSyntaxError);
   if (left % 2 != 0) {
-    Call::fail("ERR Unbalanced " + (is_redis_7_4(call) ? in_quotes(call.command.name) : "XREAD") +
-               " list of streams: for each stream key an ID or '" +
-               (is_redis_7_4(call) && has_group_ ? '>' : '$') + "' must be specified.");
+    Call::fail("ERR Unbalanced " + in_quotes(call.command.name) +
+               " list of streams: for each stream key an ID or '" + (has_group_ ? '>' : '$') +
+               "' must be specified.");
   }
   Call::require(!has_group_ || group_.has_value(), "ERR Missing GROUP option for XREADGROUP");
   keys_ = call.arguments.subspan(at + 1, left / 2);
@@ -102,7 +102,7 @@ EntryId Reading::read_position(size_t index) const {
     Call::require(text != ">",
                   "ERR The > ID can be specified only when calling XREADGROUP using the GROUP "
                   "<group> <consumer> option.");
-    if (call_.is(call_.size() - keys_.size() + index, "+", kLevel1)) {
+    if (call_.is(call_.size() - keys_.size() + index, "+")) {
       const EntryId newest = stream.id_at(End::kLast);
       return newest == kLeastId ? stream.last_id : newest.previous();
     }
@@ -347,12 +347,6 @@ void xread_keys(Arguments arguments, KeyUses& uses) {
   for (size_t index = 0; at + 2 * index + 2 < arguments.size(); ++index) {
     uses.push_back({arguments[at + 1 + index], needed});
   }
-}
-
-uint8_t level_of_xread(Arguments arguments) {
-  KeyUses uses;
-  xread_keys(arguments, uses);
-  return has_option(arguments.last(uses.size()), 0, "+") ? kLevel1.number() : 0;
 }
 
 void xack(Call& call) {

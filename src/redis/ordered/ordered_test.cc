@@ -257,33 +257,17 @@ TEST(Ordered, an_empty_poll_resets_the_idle_time_without_changing_the_key) {
   }
 }
 
-TEST(Ordered, at_format_level_0_the_active_time_of_a_consumer_is_its_seen_time) {
+TEST(Ordered, trimmed_entries_do_not_count_as_lag) {
   Rig rig;
-  rig.level = 0;
-  rig("xgroup create s g $ mkstream");
-  rig("xgroup createconsumer s g c");
-  rig.now = rig.now + Duration::seconds(2);
-  rig("xreadgroup group g c streams s >");
-  EXPECT_EQ(rig("xinfo consumers s g"), "*1 *6 name c pending :0 idle :2000");
-  rig.level = 1;
-  rig("xreadgroup group g c streams s >");
-  EXPECT_EQ(rig("xinfo consumers s g"), "*1 *8 name c pending :0 idle :0 inactive :2000");
-}
-
-TEST(Ordered, from_format_level_1_on_trimmed_entries_do_not_count_as_lag) {
-  for (const bool is_old : {true, false}) {
-    Rig rig;
-    rig.level = is_old ? 0 : 1;
-    rig("xgroup create s g 0 mkstream entriesread 0");
-    for (int count = 0; count < 5; ++count) {
-      rig("xadd s maxlen 2 1-* f v");
-    }
-    EXPECT_TRUE(rig("xinfo groups s").ends_with(is_old ? "lag :5" : "lag :2"));
-    rig("xreadgroup group g c streams s >");
-    EXPECT_TRUE(rig("xinfo groups s").ends_with(is_old ? "read :2 lag :3" : "read :5 lag :0"));
-    rig("xdel s 1-4");
-    EXPECT_EQ(rig("xsetid s 1-3") == "+OK", is_old);
+  rig("xgroup create s g 0 mkstream entriesread 0");
+  for (int count = 0; count < 5; ++count) {
+    rig("xadd s maxlen 2 1-* f v");
   }
+  EXPECT_TRUE(rig("xinfo groups s").ends_with("lag :2"));
+  rig("xreadgroup group g c streams s >");
+  EXPECT_TRUE(rig("xinfo groups s").ends_with("read :5 lag :0"));
+  rig("xdel s 1-4");
+  EXPECT_NE(rig("xsetid s 1-3"), "+OK");
 }
 
 TEST(Ordered, an_approximate_trim_is_exact_up_to_its_limit) {

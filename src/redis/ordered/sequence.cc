@@ -45,9 +45,8 @@ int64_t timeout_in_seconds(const Call& call, size_t at) {
   Call::require(seconds.has_value(), "ERR timeout is not a float or out of range");
   const Score millis = *seconds * Score::of(1000);
   const std::optional<int64_t> whole = millis.whole();
-  Call::require(whole.has_value() || millis < Score::of(0) || !is_redis_7_4(call),
-                "ERR timeout is out of range");
-  // Like Redis, round up to milliseconds. Redis 7.0 reports an overflow as a negative timeout.
+  Call::require(whole.has_value() || millis < Score::of(0), "ERR timeout is out of range");
+  // Like Redis, round up to milliseconds.
   return checked_timeout(whole.has_value() ? *whole + (Score::of(*whole) < millis ? 1 : 0) : -1);
 }
 

@@ -11,13 +11,6 @@
 
 namespace quorate::redis::ordered {
 
-// True if the command must behave as in Redis 7.4. Until the cluster's upgrade to format level 1 is
-// finalized, some replicas may run an older release that follows Redis 7.0, so all replicas must
-// behave like 7.0.
-[[nodiscard]] inline bool is_redis_7_4(const Call& call) {
-  return call.session.level >= kLevel1.number();
-}
-
 enum class End : uint8_t { kFirst, kLast };
 
 // A range of `count` elements that begins `skip` elements from one end.

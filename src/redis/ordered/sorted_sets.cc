@@ -83,14 +83,9 @@ void zmscore(Call& call) {
   zscore(call);
 }
 
-// Returns the format level that the cluster must have activated to run this ZRANK or ZREVRANK.
-// WITHSCORE was added at level 1. An invalid extra argument needs level 1 too, because old and new
-// releases would reply with different errors.
-uint8_t level_of_zrank(Arguments arguments) { return arguments.size() > 3 ? kLevel1.number() : 0; }
-
 template <End kFrom>
 void zrank(Call& call) {
-  if (call.size() > 4 || level_of_zrank(call.arguments) > call.session.level) {
+  if (call.size() > 4) {
     Call::fail(wrong_arity(call.command.name));
   }
   const bool with_score = call.is(3, "withscore");
@@ -403,7 +398,7 @@ void stored_combination_keys(Arguments arguments, KeyUses& uses) {
 
 constexpr Keys kCombined = {.find = counted_keys<1, rights::kRead>};
 constexpr Keys kTargetAndCombined = {1, 1, 1, stored_combination_keys};
-constexpr uint32_t kWaitsFast = kWrite | kNoScript | kFast | kBlocking;
+constexpr uint32_t kWaitsFast = kWrite | kFast | kBlocking;
 constexpr std::string_view kSorted = "sorted-set";
 
 constexpr Command kSortedSetCommands[] = {
@@ -413,82 +408,82 @@ constexpr Command kSortedSetCommands[] = {
      {1, 1, 1, zadd_keys},
      kSorted,
      "1.2.0",
-     kLevel0,
+     kLevel1,
      "Adds members to a sorted set, or updates their scores.",
      zadd<false>},
-    {"zincrby", 4, kStoreFast, kOneKey, kSorted, "1.2.0", kLevel0,
+    {"zincrby", 4, kStoreFast, kOneKey, kSorted, "1.2.0", kLevel1,
      "Increments the score of a member of a sorted set.", zadd<true>},
-    {"zrem", -3, kWrite | kFast | kBlind, kOneKey, kSorted, "1.2.0", kLevel0,
+    {"zrem", -3, kWrite | kFast | kBlind, kOneKey, kSorted, "1.2.0", kLevel1,
      "Removes members from a sorted set.", zrem},
-    {"zcard", 2, kReadFast, kOneKey, kSorted, "1.2.0", kLevel0,
+    {"zcard", 2, kReadFast, kOneKey, kSorted, "1.2.0", kLevel1,
      "Counts the members of a sorted set.", zcard},
-    {"zscore", 3, kReadFast, kOneKey, kSorted, "1.2.0", kLevel0,
+    {"zscore", 3, kReadFast, kOneKey, kSorted, "1.2.0", kLevel1,
      "Returns the score of a member of a sorted set.", zscore},
-    {"zmscore", -3, kReadFast, kOneKey, kSorted, "6.2.0", kLevel0,
+    {"zmscore", -3, kReadFast, kOneKey, kSorted, "6.2.0", kLevel1,
      "Returns the scores of several members of a sorted set.", zmscore},
-    {"zrank", -3, kReadFast, kOneKey, kSorted, "2.0.0", kLevel0.with(level_of_zrank),
+    {"zrank", -3, kReadFast, kOneKey, kSorted, "2.0.0", kLevel1,
      "Returns the rank of a member in a sorted set, by ascending score.", zrank<End::kFirst>},
-    {"zrevrank", -3, kReadFast, kOneKey, kSorted, "2.0.0", kLevel0.with(level_of_zrank),
+    {"zrevrank", -3, kReadFast, kOneKey, kSorted, "2.0.0", kLevel1,
      "Returns the rank of a member in a sorted set, by descending score.", zrank<End::kLast>},
-    {"zrange", -4, kReadOnly, kOneKey, kSorted, "1.2.0", kLevel0,
+    {"zrange", -4, kReadOnly, kOneKey, kSorted, "1.2.0", kLevel1,
      "Returns the members of a sorted set in a rank, score or lexicographical range.", zrange},
-    {"zrangestore", -5, kStore | kBlind, kTargetAndSource, kSorted, "6.2.0", kLevel0,
+    {"zrangestore", -5, kStore | kBlind, kTargetAndSource, kSorted, "6.2.0", kLevel1,
      "Like ZRANGE, but stores the result in a key.", zrange},
-    {"zrevrange", -4, kReadOnly, kOneKey, kSorted, "1.2.0", kLevel0,
+    {"zrevrange", -4, kReadOnly, kOneKey, kSorted, "1.2.0", kLevel1,
      "Returns the members in a range of ranks, highest score first.",
      zrangeby<By::kRank, End::kLast>},
-    {"zrangebyscore", -4, kReadOnly, kOneKey, kSorted, "1.0.5", kLevel0,
+    {"zrangebyscore", -4, kReadOnly, kOneKey, kSorted, "1.0.5", kLevel1,
      "Returns the members in a range of scores, lowest score first.",
      zrangeby<By::kScore, End::kFirst>},
-    {"zrevrangebyscore", -4, kReadOnly, kOneKey, kSorted, "2.2.0", kLevel0,
+    {"zrevrangebyscore", -4, kReadOnly, kOneKey, kSorted, "2.2.0", kLevel1,
      "Returns the members in a range of scores, highest score first.",
      zrangeby<By::kScore, End::kLast>},
-    {"zrangebylex", -4, kReadOnly, kOneKey, kSorted, "2.8.9", kLevel0,
+    {"zrangebylex", -4, kReadOnly, kOneKey, kSorted, "2.8.9", kLevel1,
      "Returns the members in a lexicographical range.", zrangeby<By::kName, End::kFirst>},
-    {"zrevrangebylex", -4, kReadOnly, kOneKey, kSorted, "2.8.9", kLevel0,
+    {"zrevrangebylex", -4, kReadOnly, kOneKey, kSorted, "2.8.9", kLevel1,
      "Returns the members in a lexicographical range, in reverse order.",
      zrangeby<By::kName, End::kLast>},
-    {"zcount", 4, kReadFast, kOneKey, kSorted, "2.0.0", kLevel0,
+    {"zcount", 4, kReadFast, kOneKey, kSorted, "2.0.0", kLevel1,
      "Counts the members in a range of scores.", zcount<By::kScore>},
-    {"zlexcount", 4, kReadFast, kOneKey, kSorted, "2.8.9", kLevel0,
+    {"zlexcount", 4, kReadFast, kOneKey, kSorted, "2.8.9", kLevel1,
      "Counts the members in a lexicographical range.", zcount<By::kName>},
-    {"zremrangebyrank", 4, kWrite | kBlind, kOneKey, kSorted, "2.0.0", kLevel0,
+    {"zremrangebyrank", 4, kWrite | kBlind, kOneKey, kSorted, "2.0.0", kLevel1,
      "Removes the members in a range of ranks.", zremrange<By::kRank>},
-    {"zremrangebyscore", 4, kWrite | kBlind, kOneKey, kSorted, "1.2.0", kLevel0,
+    {"zremrangebyscore", 4, kWrite | kBlind, kOneKey, kSorted, "1.2.0", kLevel1,
      "Removes the members in a range of scores.", zremrange<By::kScore>},
-    {"zremrangebylex", 4, kWrite | kBlind, kOneKey, kSorted, "2.8.9", kLevel0,
+    {"zremrangebylex", 4, kWrite | kBlind, kOneKey, kSorted, "2.8.9", kLevel1,
      "Removes the members in a lexicographical range.", zremrange<By::kName>},
-    {"zpopmin", -2, kWrite | kFast, kOneKey, kSorted, "5.0.0", kLevel0,
+    {"zpopmin", -2, kWrite | kFast, kOneKey, kSorted, "5.0.0", kLevel1,
      "Removes and returns the members with the lowest scores.", zpop<End::kFirst>},
-    {"zpopmax", -2, kWrite | kFast, kOneKey, kSorted, "5.0.0", kLevel0,
+    {"zpopmax", -2, kWrite | kFast, kOneKey, kSorted, "5.0.0", kLevel1,
      "Removes and returns the members with the highest scores.", zpop<End::kLast>},
-    {"bzpopmin", -3, kWaitsFast, kKeysBeforeTimeout, kSorted, "5.0.0", kLevel0,
+    {"bzpopmin", -3, kWaitsFast, kKeysBeforeTimeout, kSorted, "5.0.0", kLevel1,
      "Pops the lowest-scoring member of the first non-empty sorted set. Blocks if all are empty.",
      bzpop<End::kFirst>},
-    {"bzpopmax", -3, kWaitsFast, kKeysBeforeTimeout, kSorted, "5.0.0", kLevel0,
+    {"bzpopmax", -3, kWaitsFast, kKeysBeforeTimeout, kSorted, "5.0.0", kLevel1,
      "Pops the highest-scoring member of the first non-empty sorted set. Blocks if all are empty.",
      bzpop<End::kLast>},
-    {"zmpop", -4, kWrite, kPoppedKeys, kSorted, "7.0.0", kLevel0,
+    {"zmpop", -4, kWrite, kPoppedKeys, kSorted, "7.0.0", kLevel1,
      "Pops the lowest- or highest-scoring members of the first non-empty sorted set.", zmpop},
-    {"bzmpop", -5, kWrite | kBlocking, kPoppedKeysAfterTimeout, kSorted, "7.0.0", kLevel0,
+    {"bzmpop", -5, kWrite | kBlocking, kPoppedKeysAfterTimeout, kSorted, "7.0.0", kLevel1,
      "Like ZMPOP, but blocks if all sorted sets are empty.", zmpop},
-    {"zrandmember", -2, kReadOnly, kOneKey, kSorted, "6.2.0", kLevel0,
+    {"zrandmember", -2, kReadOnly, kOneKey, kSorted, "6.2.0", kLevel1,
      "Returns random members of a sorted set.", zrandmember},
-    {"zscan", -3, kReadOnly, kOneKey, kSorted, "2.8.0", kLevel0,
+    {"zscan", -3, kReadOnly, kOneKey, kSorted, "2.8.0", kLevel1,
      "Iterates over the members and scores of a sorted set with a cursor.", zscan},
-    {"zunion", -3, kReadOnly, kCombined, kSorted, "6.2.0", kLevel0,
+    {"zunion", -3, kReadOnly, kCombined, kSorted, "6.2.0", kLevel1,
      "Returns the union of sorted sets.", zunion},
-    {"zinter", -3, kReadOnly, kCombined, kSorted, "6.2.0", kLevel0,
+    {"zinter", -3, kReadOnly, kCombined, kSorted, "6.2.0", kLevel1,
      "Returns the intersection of sorted sets.", zinter},
-    {"zdiff", -3, kReadOnly, kCombined, kSorted, "6.2.0", kLevel0,
+    {"zdiff", -3, kReadOnly, kCombined, kSorted, "6.2.0", kLevel1,
      "Returns the members of the first sorted set that are in none of the others.", zdiff},
-    {"zintercard", -3, kReadOnly, kCombined, kSorted, "7.0.0", kLevel0,
+    {"zintercard", -3, kReadOnly, kCombined, kSorted, "7.0.0", kLevel1,
      "Returns the number of members in the intersection of sorted sets.", zintercard},
-    {"zunionstore", -4, kStore | kBlind, kTargetAndCombined, kSorted, "2.0.0", kLevel0,
+    {"zunionstore", -4, kStore | kBlind, kTargetAndCombined, kSorted, "2.0.0", kLevel1,
      "Stores the union of sorted sets in a key.", zunion},
-    {"zinterstore", -4, kStore | kBlind, kTargetAndCombined, kSorted, "2.0.0", kLevel0,
+    {"zinterstore", -4, kStore | kBlind, kTargetAndCombined, kSorted, "2.0.0", kLevel1,
      "Stores the intersection of sorted sets in a key.", zinter},
-    {"zdiffstore", -4, kStore | kBlind, kTargetAndCombined, kSorted, "6.2.0", kLevel0,
+    {"zdiffstore", -4, kStore | kBlind, kTargetAndCombined, kSorted, "6.2.0", kLevel1,
      "Like ZDIFF, but stores the result in a key.", zdiff},
 };
 

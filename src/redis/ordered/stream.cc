@@ -383,9 +383,7 @@ void Group::see(std::string_view consumer, bool is_active) const {
   std::string value;
   Writer writer(value);
   writer.varint(static_cast<uint64_t>(now));
-  if (is_redis_7_4(stream_.call())) {
-    writer.varint(static_cast<uint64_t>((is_active ? now : times_of(consumer).active_millis) + 1));
-  }
+  writer.varint(static_cast<uint64_t>((is_active ? now : times_of(consumer).active_millis) + 1));
   if (consumers.put(consumer, value)) {
     stream_.call().notify(Event::kStream, "xgroup-createconsumer", stream_.key());
   }
@@ -394,9 +392,6 @@ void Group::see(std::string_view consumer, bool is_active) const {
 void Group::note_empty_poll(std::string_view consumer) const {
   constexpr int64_t kIntervalMillis = 1'000;
   const Call& call = stream_.call();
-  if (!is_redis_7_4(call)) {
-    return;
-  }
   if (const int64_t seen = times_of(consumer).seen_millis;
       seen != ConsumerTimes::kNever && call.now().millis() - seen < kIntervalMillis) {
     return;
@@ -449,13 +444,9 @@ bool Group::acknowledge(EntryId id) const {
 
 void Group::advance(EntryId id, bool is_first) {
   // Incrementing the group's entries-read counter is only correct if this step skips no deleted
-  // entry; otherwise the counter must be recomputed. Redis 7.0 overlooks deletions between
-  // `last_id` and `id`. This code does the same while the cluster uses the oldest data format
-  // (level 0), to agree with replicas on an older release.
+  // entry; otherwise the counter must be recomputed.
   const auto may_skip_entries = [&] {
-    return is_redis_7_4(stream_.call()) ? (is_first && last_id < stream_.id_at(End::kFirst)) ||
-                                              stream_.has_holes_from(last_id)
-                                        : stream_.has_holes_from(id);
+    return (is_first && last_id < stream_.id_at(End::kFirst)) || stream_.has_holes_from(last_id);
   };
   if (read != Stream::kUnknown && !may_skip_entries()) {
     ++read;
@@ -480,9 +471,8 @@ Rows Group::pending_of(std::string_view consumer) const {
 }
 
 std::optional<uint64_t> Group::lag() const {
-  if (is_redis_7_4(stream_.call()) &&
-      (stream_.count == 0 ||
-       std::max(last_id, stream_.greatest_deleted_id) < stream_.id_at(End::kFirst))) {
+  if (stream_.count == 0 ||
+      std::max(last_id, stream_.greatest_deleted_id) < stream_.id_at(End::kFirst)) {
     return stream_.count;
   }
   const bool is_counted =
@@ -494,7 +484,7 @@ std::optional<uint64_t> Group::lag() const {
 ConsumerTimes ConsumerTimes::of_row(std::string_view value) {
   Reader reader(value);
   const auto seen = static_cast<int64_t>(reader.varint());
-  return {seen, reader.left() > 0 ? static_cast<int64_t>(reader.varint() - 1) : seen};
+  return {seen, static_cast<int64_t>(reader.varint() - 1)};
 }
 
 std::string in_quotes(std::string_view name) {

@@ -12,7 +12,7 @@
 //   A consumer group:
 //     `g` group                -> last delivered id, (entries read + 1) varint, or 0 if unknown
 //   A consumer:
-//     `c` group', consumer     -> seen-time varint; from format level 1 on, also
+//     `c` group', consumer     -> seen-time varint,
 //                                 (active-time + 1) varint, or 0 if it was never active
 //   A pending entry, listed once by group and once by consumer:
 //     `p` group', id           -> consumer', last delivery time varint, delivery count varint
@@ -162,8 +162,7 @@ class Group {
   // Creates the consumer if it is new.
   void see(std::string_view consumer, bool is_active) const;
   // Updates the consumer's seen-time after a read or claim that found no entry. The time is updated
-  // at most once a second, so that polling rarely writes to the Raft log. At format level 0, where
-  // the cluster behaves like Redis 7.0, the time is not updated.
+  // at most once a second, so that polling rarely writes to the Raft log.
   void note_empty_poll(std::string_view consumer) const;
   // Removes a consumer and its pending entries, and returns the number of those entries.
   uint64_t remove(std::string_view consumer) const;
@@ -201,7 +200,6 @@ class Group {
 // The commands that deliver, acknowledge and claim entries. xread() also implements XREADGROUP.
 void xread(Call& call);
 void xread_keys(Arguments arguments, KeyUses& uses);
-[[nodiscard]] uint8_t level_of_xread(Arguments arguments);
 void xack(Call& call);
 void xpending(Call& call);
 void xclaim(Call& call);

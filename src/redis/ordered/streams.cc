@@ -171,7 +171,7 @@ void xsetid(Call& call) {
   }
   Stream stream(call, call[1]);
   Call::require(stream.found(), kNoSuchKey);
-  Call::require(id >= stream.greatest_deleted_id || !is_redis_7_4(call),
+  Call::require(id >= stream.greatest_deleted_id,
                 "ERR The ID specified in XSETID is smaller than current max_deleted_entry_id");
   Call::require(id >= stream.id_at(End::kLast),
                 "ERR The ID specified in XSETID is smaller than the target stream top item");
@@ -346,12 +346,10 @@ void write_whole_group(Call& call, Stream& stream, std::string_view name, uint64
   call.reply.bulk("consumers");
   write_rows(call, group.consumers, UINT64_MAX, [&](const Rows::Cursor& at) {
     const ConsumerTimes times = ConsumerTimes::of_row(at.value());
-    call.reply.map(is_redis_7_4(call) ? 5 : 4);
+    call.reply.map(5);
     call.reply.field("name", at.name());
     call.reply.field("seen-time", times.seen_millis);
-    if (is_redis_7_4(call)) {
-      call.reply.field("active-time", times.active_millis);
-    }
+    call.reply.field("active-time", times.active_millis);
     write_pending(call, group, at.name(), max);
   });
 }
@@ -416,13 +414,11 @@ void xinfo_consumers(Call& call) {
   };
   write_rows(call, group.consumers, UINT64_MAX, [&](const Rows::Cursor& at) {
     const ConsumerTimes times = ConsumerTimes::of_row(at.value());
-    call.reply.map(is_redis_7_4(call) ? 4 : 3);
+    call.reply.map(4);
     call.reply.field("name", at.name());
     call.reply.field("pending", group.pending_of(at.name()).size());
     call.reply.field("idle", millis_since(times.seen_millis));
-    if (is_redis_7_4(call)) {
-      call.reply.field("inactive", millis_since(times.active_millis));
-    }
+    call.reply.field("inactive", millis_since(times.active_millis));
   });
 }
 
@@ -434,63 +430,62 @@ constexpr Keys kKeyOfSubcommand = {2, 2, 1};
 constexpr Keys kReadStreams = {.find = xread_keys};
 
 constexpr Command kXgroupCommands[] = {
-    {"create", -5, kStore | kBlind, kKeyOfSubcommand, "stream", "5.0.0", kLevel0,
+    {"create", -5, kStore | kBlind, kKeyOfSubcommand, "stream", "5.0.0", kLevel1,
      "Creates a group of consumers.", xgroup_place<true>},
-    {"setid", -5, kWrite | kBlind, kKeyOfSubcommand, "stream", "5.0.0", kLevel0,
+    {"setid", -5, kWrite | kBlind, kKeyOfSubcommand, "stream", "5.0.0", kLevel1,
      "Sets the last delivered id of a group.", xgroup_place<false>},
-    {"destroy", 4, kWrite | kBlind, kKeyOfSubcommand, "stream", "5.0.0", kLevel0,
+    {"destroy", 4, kWrite | kBlind, kKeyOfSubcommand, "stream", "5.0.0", kLevel1,
      "Removes a group.", xgroup_destroy},
-    {"createconsumer", 5, kStore | kBlind, kKeyOfSubcommand, "stream", "6.2.0", kLevel0,
+    {"createconsumer", 5, kStore | kBlind, kKeyOfSubcommand, "stream", "6.2.0", kLevel1,
      "Adds a consumer to a group.", xgroup_createconsumer},
-    {"delconsumer", 5, kWrite | kBlind, kKeyOfSubcommand, "stream", "5.0.0", kLevel0,
+    {"delconsumer", 5, kWrite | kBlind, kKeyOfSubcommand, "stream", "5.0.0", kLevel1,
      "Removes a consumer and its pending entries.", xgroup_delconsumer},
-    {"help", 2, kLoading | kStale, kNoKey, "stream", "5.0.0", kLevel0, "Prints this help.",
+    {"help", 2, kLoading | kStale, kNoKey, "stream", "5.0.0", kLevel1, "Prints this help.",
      stream_help},
 };
 
 constexpr Command kXinfoCommands[] = {
-    {"stream", -3, kReadOnly, kKeyOfSubcommand, "stream", "5.0.0", kLevel0, "Describes a stream.",
+    {"stream", -3, kReadOnly, kKeyOfSubcommand, "stream", "5.0.0", kLevel1, "Describes a stream.",
      xinfo_stream},
-    {"groups", 3, kReadOnly, kKeyOfSubcommand, "stream", "5.0.0", kLevel0,
+    {"groups", 3, kReadOnly, kKeyOfSubcommand, "stream", "5.0.0", kLevel1,
      "Lists the groups of a stream.", xinfo_groups},
-    {"consumers", 4, kReadOnly, kKeyOfSubcommand, "stream", "5.0.0", kLevel0,
+    {"consumers", 4, kReadOnly, kKeyOfSubcommand, "stream", "5.0.0", kLevel1,
      "Lists the consumers of a group.", xinfo_consumers},
-    {"help", 2, kLoading | kStale, kNoKey, "stream", "5.0.0", kLevel0, "Prints this help.",
+    {"help", 2, kLoading | kStale, kNoKey, "stream", "5.0.0", kLevel1, "Prints this help.",
      stream_help},
 };
 
 constexpr Command kStreamCommands[] = {
-    {"xadd", -5, kStoreFast | kBlind, kOneKey, "stream", "5.0.0", kLevel0,
+    {"xadd", -5, kStoreFast | kBlind, kOneKey, "stream", "5.0.0", kLevel1,
      "Appends an entry to a stream.", xadd},
-    {"xtrim", -4, kWrite | kBlind, kOneKey, "stream", "5.0.0", kLevel0,
+    {"xtrim", -4, kWrite | kBlind, kOneKey, "stream", "5.0.0", kLevel1,
      "Removes the oldest entries of a stream.", xtrim},
-    {"xdel", -3, kWrite | kFast | kBlind, kOneKey, "stream", "5.0.0", kLevel0,
+    {"xdel", -3, kWrite | kFast | kBlind, kOneKey, "stream", "5.0.0", kLevel1,
      "Removes entries from a stream by their IDs.", xdel},
-    {"xsetid", -3, kStoreFast | kBlind, kOneKey, "stream", "5.0.0", kLevel0,
+    {"xsetid", -3, kStoreFast | kBlind, kOneKey, "stream", "5.0.0", kLevel1,
      "Sets the last generated ID of a stream.", xsetid},
-    {"xlen", 2, kReadFast, kOneKey, "stream", "5.0.0", kLevel0,
+    {"xlen", 2, kReadFast, kOneKey, "stream", "5.0.0", kLevel1,
      "Returns the number of entries in a stream.", xlen},
-    {"xrange", -4, kReadOnly, kOneKey, "stream", "5.0.0", kLevel0,
+    {"xrange", -4, kReadOnly, kOneKey, "stream", "5.0.0", kLevel1,
      "Returns the stream entries in a range of IDs.", xrange<End::kFirst>},
-    {"xrevrange", -4, kReadOnly, kOneKey, "stream", "5.0.0", kLevel0,
+    {"xrevrange", -4, kReadOnly, kOneKey, "stream", "5.0.0", kLevel1,
      "Returns the stream entries in a range of IDs, newest first.", xrange<End::kLast>},
-    {"xread", -4, kReadOnly | kBlocking, kReadStreams, "stream", "5.0.0",
-     kLevel0.with(level_of_xread),
+    {"xread", -4, kReadOnly | kBlocking, kReadStreams, "stream", "5.0.0", kLevel1,
      "Returns the stream entries after the given IDs. Can block until there are any.", xread},
-    {"xreadgroup", -7, kWrite | kBlocking, kReadStreams.using_reserve(), "stream", "5.0.0", kLevel0,
+    {"xreadgroup", -7, kWrite | kBlocking, kReadStreams.using_reserve(), "stream", "5.0.0", kLevel1,
      "Reads stream entries as a member of a consumer group. Can block until there are any.", xread},
-    {"xack", -4, kWrite | kFast | kBlind, kOneKey, "stream", "5.0.0", kLevel0,
+    {"xack", -4, kWrite | kFast | kBlind, kOneKey, "stream", "5.0.0", kLevel1,
      "Acknowledges entries, which removes them from a consumer group's pending list.", xack},
-    {"xpending", -3, kReadOnly, kOneKey, "stream", "5.0.0", kLevel0,
+    {"xpending", -3, kReadOnly, kOneKey, "stream", "5.0.0", kLevel1,
      "Lists the entries that a consumer group has received but not acknowledged.", xpending},
-    {"xclaim", -6, kWrite | kFast, kOneKey.using_reserve(), "stream", "5.0.0", kLevel0,
+    {"xclaim", -6, kWrite | kFast, kOneKey.using_reserve(), "stream", "5.0.0", kLevel1,
      "Transfers the ownership of pending stream entries to a consumer.", xclaim},
-    {"xautoclaim", -6, kWrite | kFast, kOneKey.using_reserve(), "stream", "6.2.0", kLevel0,
+    {"xautoclaim", -6, kWrite | kFast, kOneKey.using_reserve(), "stream", "6.2.0", kLevel1,
      "Finds pending stream entries that have been idle, and transfers them to a consumer.",
      xautoclaim},
-    {"xgroup", -2, 0, kNoKey, "stream", "5.0.0", kLevel0,
+    {"xgroup", -2, 0, kNoKey, "stream", "5.0.0", kLevel1,
      "Manages the consumer groups of a stream.", nullptr, kXgroupCommands},
-    {"xinfo", -2, 0, kNoKey, "stream", "5.0.0", kLevel0,
+    {"xinfo", -2, 0, kNoKey, "stream", "5.0.0", kLevel1,
      "Describes a stream, its groups or their consumers.", nullptr, kXinfoCommands},
 };
 

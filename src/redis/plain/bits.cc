@@ -98,23 +98,15 @@ int64_t ones_in(uint64_t bits) {
 }
 
 // BITCOUNT and BITPOS validate their range before they look up the key, as in Redis 7.4, so an
-// invalid range is an error even if the key is missing. Older releases did not, and all replicas
-// must agree, so this applies only once the cluster's format version (`level`) is at least 1.
+// invalid range is an error even if the key is missing.
 void bitcount(Call& call) {
-  if (call.session.level >= kLevel1.number() && call.size() > 2) {
-    Call::require(call.size() == 4 || call.size() == 5, kSyntaxError);
-    (void)call.integer(2);
-    (void)call.integer(3);
-    (void)unit_at(call, 4);
-  }
+  const bool has_range = call.size() > 2;
+  Call::require(!has_range || call.size() == 4 || call.size() == 5, kSyntaxError);
+  const int64_t first = has_range ? call.integer(2) : 0;
+  const int64_t last = has_range ? call.integer(3) : -1;
+  const uint64_t unit = unit_at(call, 4);
   const Key key = call.find_string(call[1]);
-  Span span{0, key.value.size() * 8};
-  if (key.found && call.size() > 2) {
-    Call::require(call.size() == 4 || call.size() == 5, kSyntaxError);
-    const int64_t first = call.integer(2);
-    const int64_t last = call.integer(3);
-    span = first < 0 && first > last ? Span() : bit_span(first, last, unit_at(call, 4), key.value);
-  }
+  Span span = first < 0 && first > last ? Span() : bit_span(first, last, unit, key.value);
   int64_t count = 0;
   for (Word word; span.begin < span.end; span.begin += word.width) {
     word = word_at(call, key.value, span);
@@ -135,20 +127,15 @@ void bitpos(Call& call) {
   const int64_t wanted = call.integer(2);
   Call::require(wanted == 0 || wanted == 1, "ERR The bit argument must be 1 or 0.");
   const bool has_last = call.size() > 4;
-  const auto span_in = [&](std::string_view value) {
-    Call::require(call.size() <= 6, kSyntaxError);
-    const int64_t first = call.size() > 3 ? call.integer(3) : 0;
-    const uint64_t unit = unit_at(call, 5);
-    return bit_span(first, has_last ? call.integer(4) : -1, unit, value);
-  };
-  if (call.session.level >= kLevel1.number()) {
-    (void)span_in({});
-  }
+  Call::require(call.size() <= 6, kSyntaxError);
+  const int64_t first = call.size() > 3 ? call.integer(3) : 0;
+  const uint64_t unit = unit_at(call, 5);
+  const int64_t last = has_last ? call.integer(4) : -1;
   const Key key = call.find_string(call[1]);
   if (!key.found) {
     return call.reply.integer(-wanted);
   }
-  Span span = span_in(key.value);
+  Span span = bit_span(first, last, unit, key.value);
   // If the client gave no end position, the string is treated as if zeros followed it. A search for
   // a 0 bit then succeeds just past the end at the latest.
   const bool finds_end = wanted == 0 && !has_last && span.begin < span.end;
@@ -310,19 +297,19 @@ void bitfield(Call& call) {
 }
 
 constexpr Command kBitCommands[] = {
-    {"getbit", 3, kReadFast, kOneKey, "bitmap", "2.2.0", kLevel0,
+    {"getbit", 3, kReadFast, kOneKey, "bitmap", "2.2.0", kLevel1,
      "Returns the bit at an offset in a string.", getbit},
-    {"setbit", 4, kStore, kOneKey.with(copied_up_to_bit), "bitmap", "2.2.0", kLevel0,
+    {"setbit", 4, kStore, kOneKey.with(copied_up_to_bit), "bitmap", "2.2.0", kLevel1,
      "Sets or clears the bit at an offset in a string, and returns its old value.", setbit},
-    {"bitcount", -2, kReadOnly, kOneKey, "bitmap", "2.6.0", kLevel0,
+    {"bitcount", -2, kReadOnly, kOneKey, "bitmap", "2.6.0", kLevel1,
      "Counts the bits that are set in a string.", bitcount},
-    {"bitpos", -3, kReadOnly, kOneKey, "bitmap", "2.8.7", kLevel0,
+    {"bitpos", -3, kReadOnly, kOneKey, "bitmap", "2.8.7", kLevel1,
      "Returns the position of the first set or clear bit in a string.", bitpos},
-    {"bitop", -4, kStore, Keys{2, -1, 1, target_and_sources<2>}, "bitmap", "2.6.0", kLevel0,
+    {"bitop", -4, kStore, Keys{2, -1, 1, target_and_sources<2>}, "bitmap", "2.6.0", kLevel1,
      "Stores the bitwise AND, OR, XOR or NOT of strings in a key.", bitop},
-    {"bitfield", -2, kStore, kOneKey, "bitmap", "3.2.0", kLevel0,
+    {"bitfield", -2, kStore, kOneKey, "bitmap", "3.2.0", kLevel1,
      "Reads, sets or increments integer bit fields in a string.", bitfield},
-    {"bitfield_ro", -2, kReadFast, kOneKey, "bitmap", "6.0.0", kLevel0,
+    {"bitfield_ro", -2, kReadFast, kOneKey, "bitmap", "6.0.0", kLevel1,
      "Reads integer bit fields from a string.", bitfield},
 };
 

@@ -185,9 +185,6 @@ uint64_t Hash::size() {
   return count - rows(kExpiryOrderTag).rank(time_bytes(call().now() + Duration::millis(1)));
 }
 
-// If no field has a TTL, the table lookup must be skipped to keep replicas consistent. A lookup
-// counts against the command's work budget, and an older release without field TTLs does no lookup
-// here. Replicas on different releases could then disagree on whether the budget is exceeded.
 Stamp Hash::expiry_of(std::string_view name) {
   const Value time = fields_expire == Stamp::never() ? Value() : rows(kFieldTtlTag).find(name);
   return time.has_value() ? time_in(*time) : Stamp::never();

@@ -123,18 +123,13 @@ TEST_P(FieldTtls, many_expired_fields_are_removed_in_several_commands) {
   EXPECT_EQ(rig_("hlen h"), count(2));
 }
 
-TEST_P(FieldTtls, a_script_cannot_use_commands_of_an_inactive_format_level) {
+TEST_P(FieldTtls, a_script_sees_a_redis_version_that_has_field_ttls) {
   const char* const version =
       "return {redis.REDIS_VERSION:sub(1, 3), redis.REDIS_VERSION_NUM / 256}";
   EXPECT_EQ(rig_.run({"eval", version, "0"}), "*2\r\n$3\r\n7.4\r\n:1796\r\n");
-  rig_.level = 0;
-  EXPECT_EQ(rig_.run({"eval", version, "0"}), "*2\r\n$3\r\n7.0\r\n:1792\r\n");
-  for (const char* const call : {"'hexpire','h',5,'fields',1,'a'", "'set','k','v','ifeq','v'",
-                                 "'hscan','h',0,'novalues'", "'zrank','z','m','withscore'"}) {
-    const std::string reply =
-        rig_.run({"eval", "return redis.call(" + std::string(call) + ")", "0"});
-    EXPECT_NE(reply.find("quorate cluster upgrade finalize"), reply.npos) << reply;
-  }
+}
+
+TEST_P(FieldTtls, hscan_accepts_novalues_as_a_pattern) {
   EXPECT_EQ(rig_("hscan h 0 match novalues count 1000"), "*2 0 *0");
 }
 

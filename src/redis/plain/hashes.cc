@@ -103,10 +103,6 @@ bool has_novalues(Arguments arguments) {
   return at < arguments.size();
 }
 
-uint8_t level_of_hscan(Arguments arguments) {
-  return has_novalues(arguments) ? kLevel1.number() : 0;
-}
-
 void hscan(Call& call) {
   (void)scan_cursor(call, 2);  // a bad cursor is reported before WRONGTYPE
   Hash hash(call, call[1]);
@@ -164,36 +160,36 @@ void hrandfield(Call& call) {
 }
 
 constexpr Command kHashCommands[] = {
-    {"hset", -4, kStoreFast | kBlind, kOneKey, "hash", "2.0.0", kLevel0,
+    {"hset", -4, kStoreFast | kBlind, kOneKey, "hash", "2.0.0", kLevel1,
      "Sets fields of a hash, and returns the number of new fields.", hset<true>},
-    {"hmset", -4, kStoreFast | kBlind, kOneKey, "hash", "2.0.0", kLevel0, "Sets fields of a hash.",
+    {"hmset", -4, kStoreFast | kBlind, kOneKey, "hash", "2.0.0", kLevel1, "Sets fields of a hash.",
      hset<false>},
-    {"hsetnx", 4, kStoreFast | kBlind, kOneKey, "hash", "2.0.0", kLevel0,
+    {"hsetnx", 4, kStoreFast | kBlind, kOneKey, "hash", "2.0.0", kLevel1,
      "Sets a field of a hash, only if the field does not exist.", hsetnx},
-    {"hdel", -3, kWrite | kFast | kBlind, kOneKey, "hash", "2.0.0", kLevel0,
+    {"hdel", -3, kWrite | kFast | kBlind, kOneKey, "hash", "2.0.0", kLevel1,
      "Deletes fields of a hash.", hdel},
-    {"hincrby", 4, kStoreFast, kOneKey, "hash", "2.0.0", kLevel0,
+    {"hincrby", 4, kStoreFast, kOneKey, "hash", "2.0.0", kLevel1,
      "Increments the value of a hash field by an integer.", hincrby},
-    {"hincrbyfloat", 4, kStoreFast, kOneKey, "hash", "2.6.0", kLevel0,
+    {"hincrbyfloat", 4, kStoreFast, kOneKey, "hash", "2.6.0", kLevel1,
      "Increments the value of a hash field by a decimal number.", hincrbyfloat},
-    {"hget", 3, kReadFast, kOneKey, "hash", "2.0.0", kLevel0, "Returns the value of a field.",
+    {"hget", 3, kReadFast, kOneKey, "hash", "2.0.0", kLevel1, "Returns the value of a field.",
      hget},
-    {"hmget", -3, kReadFast, kOneKey, "hash", "2.0.0", kLevel0, "Returns the values of fields.",
+    {"hmget", -3, kReadFast, kOneKey, "hash", "2.0.0", kLevel1, "Returns the values of fields.",
      hmget},
-    {"hlen", 2, kReadFast, kOneKey, "hash", "2.0.0", kLevel0, "Counts the fields of a hash.", hlen},
-    {"hexists", 3, kReadFast, kOneKey, "hash", "2.0.0", kLevel0,
+    {"hlen", 2, kReadFast, kOneKey, "hash", "2.0.0", kLevel1, "Counts the fields of a hash.", hlen},
+    {"hexists", 3, kReadFast, kOneKey, "hash", "2.0.0", kLevel1,
      "Checks whether a field exists in a hash.", hexists},
-    {"hstrlen", 3, kReadFast, kOneKey, "hash", "3.2.0", kLevel0,
+    {"hstrlen", 3, kReadFast, kOneKey, "hash", "3.2.0", kLevel1,
      "Returns the length of a hash field's value.", hstrlen},
-    {"hgetall", 2, kReadOnly, kOneKey, "hash", "2.0.0", kLevel0,
+    {"hgetall", 2, kReadOnly, kOneKey, "hash", "2.0.0", kLevel1,
      "Returns all fields and values of a hash.", hgetall},
-    {"hkeys", 2, kReadOnly, kOneKey, "hash", "2.0.0", kLevel0, "Returns all field names of a hash.",
+    {"hkeys", 2, kReadOnly, kOneKey, "hash", "2.0.0", kLevel1, "Returns all field names of a hash.",
      hkeys<true>},
-    {"hvals", 2, kReadOnly, kOneKey, "hash", "2.0.0", kLevel0, "Returns all values of a hash.",
+    {"hvals", 2, kReadOnly, kOneKey, "hash", "2.0.0", kLevel1, "Returns all values of a hash.",
      hkeys<false>},
-    {"hscan", -3, kReadOnly, kOneKey, "hash", "2.8.0", kLevel0.with(level_of_hscan),
+    {"hscan", -3, kReadOnly, kOneKey, "hash", "2.8.0", kLevel1,
      "Iterates over the fields and values of a hash with a cursor.", hscan},
-    {"hrandfield", -2, kReadOnly, kOneKey, "hash", "6.2.0", kLevel0,
+    {"hrandfield", -2, kReadOnly, kOneKey, "hash", "6.2.0", kLevel1,
      "Returns random fields of a hash.", hrandfield},
 };
 

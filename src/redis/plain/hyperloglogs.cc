@@ -237,11 +237,11 @@ void pfmerge(Call& call) {
 }
 
 constexpr Command kHyperLogLogCommands[] = {
-    {"pfadd", -2, kStoreFast | kBlind, kOneKey, "hyperloglog", "2.8.9", kLevel0,
+    {"pfadd", -2, kStoreFast | kBlind, kOneKey, "hyperloglog", "2.8.9", kLevel1,
      "Adds elements to a HyperLogLog.", pfadd},
-    {"pfcount", -2, kReadOnly, kEachKey, "hyperloglog", "2.8.9", kLevel0,
+    {"pfcount", -2, kReadOnly, kEachKey, "hyperloglog", "2.8.9", kLevel1,
      "Estimates the number of distinct elements in the union of HyperLogLogs.", pfcount},
-    {"pfmerge", -2, kStore, Keys{1, -1, 1, target_and_sources<1>}, "hyperloglog", "2.8.9", kLevel0,
+    {"pfmerge", -2, kStore, Keys{1, -1, 1, target_and_sources<1>}, "hyperloglog", "2.8.9", kLevel1,
      "Merges HyperLogLogs into a destination key.", pfmerge},
 };
 

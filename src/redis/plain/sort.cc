@@ -233,9 +233,9 @@ void keys_of_sort(Arguments arguments, KeyUses& uses) {
 }
 
 constexpr Command kSortCommands[] = {
-    {"sort", -2, kStore | kDangerous, Keys{1, 1, 1, keys_of_sort}, "generic", "1.0.0", kLevel0,
+    {"sort", -2, kStore | kDangerous, Keys{1, 1, 1, keys_of_sort}, "generic", "1.0.0", kLevel1,
      "Sorts a list, set or sorted set, and returns or stores the result.", sort_key},
-    {"sort_ro", -2, kReadOnly | kReadsOtherKeys | kDangerous, kOneKey, "generic", "7.0.0", kLevel0,
+    {"sort_ro", -2, kReadOnly | kReadsOtherKeys | kDangerous, kOneKey, "generic", "7.0.0", kLevel1,
      "Returns the sorted elements of a list, set or sorted set.", sort_key},
 };
 

@@ -32,7 +32,7 @@ SetOptions set_options(const Call& call, bool is_set) {
       options.if_absent = true;
     } else if (is_set && call.is(at, "xx")) {
       options.if_present = true;
-    } else if (is_set && call.is(at, "ifeq", kLevel1) && !options.if_equal.has_value()) {
+    } else if (is_set && call.is(at, "ifeq") && !options.if_equal.has_value()) {
       options.if_equal = call[++at];
     } else if (is_set && call.is(at, "get")) {
       options.with_old = true;
@@ -92,10 +92,6 @@ void set(Call& call) {
 void keys_of_set(Arguments arguments, KeyUses& uses) {
   const bool reads = has_option(arguments, 3, "get") || has_option(arguments, 3, "ifeq");
   uses.push_back({arguments[1], reads ? kReadWrite : rights::kWrite});
-}
-
-uint8_t level_of_set(Arguments arguments) {
-  return has_option(arguments, 3, "ifeq") ? kLevel1.number() : 0;
 }
 
 void delifeq(Call& call) {
@@ -317,51 +313,50 @@ constexpr Keys kKeysOfPairs = {1, -1, 2};
 
 constexpr Command kStringCommands[] = {
     {"set", -3, kStore | kPut, Keys{1, 1, 1, keys_of_set, copied_with_get<3>}, "string", "1.0.0",
-     kLevel0.with(level_of_set), "Sets the value of a key, optionally with a condition and a TTL.",
-     set},
+     kLevel1, "Sets the value of a key, optionally with a condition and a TTL.", set},
     {"delifeq", 3, kWrite | kFast, kOneKey.with(nothing_copied), "string", "9.0.0", kLevel1,
      "Deletes a key, only if it has the given value.", delifeq},
-    {"setnx", 3, kStoreFast | kBlind, kOneKey, "string", "1.0.0", kLevel0,
+    {"setnx", 3, kStoreFast | kBlind, kOneKey, "string", "1.0.0", kLevel1,
      "Sets the value of a key, only if the key does not exist.", mset<true>},
-    {"setex", 4, kStore | kBlind, kOneKey.with(nothing_copied), "string", "2.0.0", kLevel0,
+    {"setex", 4, kStore | kBlind, kOneKey.with(nothing_copied), "string", "2.0.0", kLevel1,
      "Sets the value of a key, with a TTL in seconds.", setex<Time::kEx>},
-    {"psetex", 4, kStore | kBlind, kOneKey.with(nothing_copied), "string", "2.6.0", kLevel0,
+    {"psetex", 4, kStore | kBlind, kOneKey.with(nothing_copied), "string", "2.6.0", kLevel1,
      "Sets the value of a key, with a TTL in milliseconds.", setex<Time::kPx>},
-    {"get", 2, kReadFast, kOneKey.with(all_copied), "string", "1.0.0", kLevel0,
+    {"get", 2, kReadFast, kOneKey.with(all_copied), "string", "1.0.0", kLevel1,
      "Returns the value of a key.", get},
-    {"getset", 3, kStoreFast, kOneKey, "string", "1.0.0", kLevel0,
+    {"getset", 3, kStoreFast, kOneKey, "string", "1.0.0", kLevel1,
      "Sets a key and returns its old value.", getset},
-    {"getdel", 2, kWrite | kFast, kOneKey, "string", "6.2.0", kLevel0,
+    {"getdel", 2, kWrite | kFast, kOneKey, "string", "6.2.0", kLevel1,
      "Deletes a key and returns its value.", getdel},
-    {"getex", -2, kWrite | kFast, kOneKey, "string", "6.2.0", kLevel0,
+    {"getex", -2, kWrite | kFast, kOneKey, "string", "6.2.0", kLevel1,
      "Returns the value of a key and sets its expiry.", getex},
-    {"mget", -2, kReadFast, kEachKey.with(all_copied), "string", "1.0.0", kLevel0,
+    {"mget", -2, kReadFast, kEachKey.with(all_copied), "string", "1.0.0", kLevel1,
      "Returns the values of keys.", mget},
-    {"mset", -3, kStore | kBlind, kKeysOfPairs.with(nothing_copied), "string", "1.0.1", kLevel0,
+    {"mset", -3, kStore | kBlind, kKeysOfPairs.with(nothing_copied), "string", "1.0.1", kLevel1,
      "Sets several keys at once.", mset<false>},
-    {"msetnx", -3, kStore | kBlind, kKeysOfPairs, "string", "1.0.1", kLevel0,
+    {"msetnx", -3, kStore | kBlind, kKeysOfPairs, "string", "1.0.1", kLevel1,
      "Sets several keys if none of them exists.", mset<true>},
-    {"incr", 2, kStoreFast, kOneKey.with(nothing_copied), "string", "1.0.0", kLevel0,
+    {"incr", 2, kStoreFast, kOneKey.with(nothing_copied), "string", "1.0.0", kLevel1,
      "Adds 1 to the integer that a key holds.", incrby<1>},
-    {"decr", 2, kStoreFast, kOneKey.with(nothing_copied), "string", "1.0.0", kLevel0,
+    {"decr", 2, kStoreFast, kOneKey.with(nothing_copied), "string", "1.0.0", kLevel1,
      "Subtracts 1 from the integer that a key holds.", incrby<-1>},
-    {"incrby", 3, kStoreFast, kOneKey.with(nothing_copied), "string", "1.0.0", kLevel0,
+    {"incrby", 3, kStoreFast, kOneKey.with(nothing_copied), "string", "1.0.0", kLevel1,
      "Increments the integer value of a key by a given amount.", incrby<1>},
-    {"decrby", 3, kStoreFast, kOneKey.with(nothing_copied), "string", "1.0.0", kLevel0,
+    {"decrby", 3, kStoreFast, kOneKey.with(nothing_copied), "string", "1.0.0", kLevel1,
      "Decrements the integer value of a key by a given amount.", incrby<-1>},
-    {"incrbyfloat", 3, kStoreFast, kOneKey, "string", "2.6.0", kLevel0,
+    {"incrbyfloat", 3, kStoreFast, kOneKey, "string", "2.6.0", kLevel1,
      "Increments the value of a key by a decimal number.", incrbyfloat},
-    {"append", 3, kStoreFast | kBlind, kOneKey, "string", "2.0.0", kLevel0,
+    {"append", 3, kStoreFast | kBlind, kOneKey, "string", "2.0.0", kLevel1,
      "Adds bytes at the end of a string value.", append},
-    {"strlen", 2, kReadFast, kOneKey, "string", "2.2.0", kLevel0, "Returns the length of a value.",
+    {"strlen", 2, kReadFast, kOneKey, "string", "2.2.0", kLevel1, "Returns the length of a value.",
      string_length},
-    {"getrange", 4, kReadOnly, kOneKey.with(range_copied), "string", "2.4.0", kLevel0,
+    {"getrange", 4, kReadOnly, kOneKey.with(range_copied), "string", "2.4.0", kLevel1,
      "Returns a substring of the value of a key.", getrange},
-    {"substr", 4, kReadOnly, kOneKey.with(range_copied), "string", "1.0.0", kLevel0,
+    {"substr", 4, kReadOnly, kOneKey.with(range_copied), "string", "1.0.0", kLevel1,
      "Returns a substring of the value of a key, like GETRANGE.", getrange},
-    {"setrange", 4, kStore | kBlind, kOneKey.with(copied_up_to_byte), "string", "2.2.0", kLevel0,
+    {"setrange", 4, kStore | kBlind, kOneKey.with(copied_up_to_byte), "string", "2.2.0", kLevel1,
      "Overwrites part of a string, starting at an offset.", setrange},
-    {"lcs", -3, kReadOnly, Keys{1, 2, 1}, "string", "7.0.0", kLevel0,
+    {"lcs", -3, kReadOnly, Keys{1, 2, 1}, "string", "7.0.0", kLevel1,
      "Finds the longest common subsequence of two values.", lcs},
 };
 

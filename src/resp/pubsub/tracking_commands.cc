@@ -129,11 +129,6 @@ std::string plan_tracking(Client& client, const TrackingWords& words, Tracker::O
   const Tracker* const before = client.context().tracking.find(client.connection().id());
   options.mode = words.mode();
   options.is_noloop = words.noloop;
-  // NOLOOP suppresses invalidations for the client's own writes, which it recognizes by their
-  // revision numbers. Groups report those only once the cluster is upgraded to format level 1.
-  if (words.noloop && client.context().active_level() < redis::kLevel1.number()) {
-    return "ERR " + state::not_finalized("NOLOOP", redis::kLevel1.number());
-  }
   if (before != nullptr) {
     options.prefixes = before->options().prefixes;
   }

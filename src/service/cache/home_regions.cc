@@ -53,11 +53,6 @@ void HomeRegions::ask(const PlaceRef& place, HomeRequest request, Done done) {
   request.epoch = place->region.epoch();
   request.key = place->key;
   request.room = {settings.entries_max, settings.bytes_max, settings.eviction};
-  if (keys_.proposer().active_level() == 0) {
-    // The leader may run an older release that cannot decode `age` (the time since the write's
-    // first attempt), so omit that field.
-    request.once.age = {};
-  }
   std::string body;
   coherence::encode(request, body);
   state::Query query;

@@ -126,7 +126,7 @@ Answer State::run(const Acquire& command, const ApplyContext& context) {
         "there is no such owner, or its lease has expired; with a lease it would be created");
   }
   find_asked(command);
-  RETURN_IF_ERROR(check_acquire(command, owner, context.level));
+  RETURN_IF_ERROR(check_acquire(command, owner));
   const bool is_granted = is_free(command, owner);
   if (!is_granted && command.wait == Duration()) {
     return not_free();
@@ -179,14 +179,14 @@ void State::make_asked(const Acquire& command) {
   }
 }
 
-Status State::check_acquire(const Acquire& command, const Owner* owner, uint8_t level) const {
+Status State::check_acquire(const Acquire& command, const Owner* owner) const {
   for (size_t n = 0; n < asked_.size(); ++n) {
     RETURN_IF_ERROR(check_item(command.items[n], owner, asked_[n]));
   }
   if (owner == nullptr && owners_.size() >= limits::kLockOwnersMax) {
     return Status(Code::kQuotaExceeded, "the group has reached its limit of owners");
   }
-  if (holds_ + (level > 0 ? queued_ : 0) + command.items.size() > limits::kLockHoldsMax) {
+  if (holds_ + queued_ + command.items.size() > limits::kLockHoldsMax) {
     return Status(Code::kQuotaExceeded, "the group has reached its limit of locks");
   }
   const size_t held = owner == nullptr ? 0 : owner->held.size();
@@ -710,10 +710,9 @@ void State::grant_waiters(const ApplyContext& context) {
 
 // A chain of grants can touch the same lock thousands of times. So a scan resumes after the shared
 // waiters that this command has already found blocked: only a change of another lock can unblock
-// them, and the scan of that lock then reaches them. Format level 0 scans them again, which can
-// result in another order of the grants.
+// them, and the scan of that lock then reaches them.
 void State::grant_waiters(Lock& lock, const ApplyContext& context) {
-  const bool resumes = lock.scanned_in == command_number_ && context.level > 0;
+  const bool resumes = lock.scanned_in == command_number_;
   auto place = resumes ? lock.queue.upper_bound(lock.scanned_through) : lock.queue.begin();
   while (place != lock.queue.end()) {
     const auto [key, queued] = *place++;  // advance first: ending the wait erases the entry

@@ -190,8 +190,7 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   [[nodiscard]] bool is_granted_since(const Acquire& command, const Owner& owner) const;
   void find_asked(const Acquire& command);
   void make_asked(const Acquire& command);
-  [[nodiscard]] Status check_acquire(const Acquire& command, const Owner* owner,
-                                     uint8_t level) const;
+  [[nodiscard]] Status check_acquire(const Acquire& command, const Owner* owner) const;
   [[nodiscard]] static Status check_item(const Acquire::Item& item, const Owner* owner,
                                          const Lock* lock);
   [[nodiscard]] Status check_queues() const;
@@ -220,8 +219,8 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   Owners owners_;
   Locks locks_;
   size_t holds_ = 0;
-  // The total length of the queues. From format level 1 on, it counts toward limits::kLockHoldsMax,
-  // because one release can turn all these entries into holds.
+  // The total length of the queues. It counts toward limits::kLockHoldsMax, because one release
+  // can turn all these entries into holds.
   size_t queued_ = 0;
   std::map<Ticket, Owner*> waiting_;
   std::map<std::pair<std::string_view, DomainId>, Owner*> waiting_names_;  // the same, by name

@@ -345,35 +345,31 @@ TEST(lock_leases, none_of_many_owners_expires_while_they_send_heartbeats) {
 
 // Each grant unblocks the next owner of a chain. Every second one also leaves the queue of the lock
 // "crowded", behind owners who remain blocked.
-TEST(lock_state, a_chain_of_grants_scans_a_blocked_waiter_only_once_from_format_level_1_on) {
+TEST(lock_state, a_chain_of_grants_scans_a_blocked_waiter_only_once) {
   constexpr size_t kOwners = 400;
   constexpr Duration kLong = Duration::seconds(60);
-  for (const int level : {0, 1}) {
-    State state;
-    const ApplyContext context = {
-        .at = Stamp::from_millis(1'000), .index = Index(1), .level = static_cast<uint8_t>(level)};
-    const auto acquire = [&](const std::string& owner, std::vector<Acquire::Item> items) {
-      (void)state.apply(Acquire{{DomainId(), owner}, std::move(items), kLong, kLong}, context);
-    };
-    const Acquire::Item crowded = {"crowded", Mode::kShared, 0, 0};
-    acquire("holder", {{.name = "taken"}, {"0", Mode::kPermits, 2, 2}});
-    for (size_t n = 0; n < kOwners; ++n) {
-      acquire("blocked" + std::to_string(n), {crowded, {.name = "taken"}});
-    }
-    for (size_t n = 0; n < kOwners; ++n) {
-      const std::string own = std::to_string(n);
-      const std::string next = std::to_string(n + 1);
-      std::vector<Acquire::Item> items = {{own, Mode::kPermits, 1, 2},
-                                          {next, Mode::kPermits, 1, 2}};
-      items.resize(2 + n % 2, crowded);
-      acquire(own, items);
-    }
-    const uint64_t before = state.steps();
-    (void)state.apply(Release{.who = {DomainId(), "holder"}, .name = "0"}, context);
-    EXPECT_EQ(state.steps() - before < 200 * kOwners, level == 1) << state.steps() - before;
-    EXPECT_EQ(std::get<Usage>(state.query(Stats{}, context.at)).waits, kOwners);
-    state.check_invariants();
+  State state;
+  const ApplyContext context = {.at = Stamp::from_millis(1'000), .index = Index(1)};
+  const auto acquire = [&](const std::string& owner, std::vector<Acquire::Item> items) {
+    (void)state.apply(Acquire{{DomainId(), owner}, std::move(items), kLong, kLong}, context);
+  };
+  const Acquire::Item crowded = {"crowded", Mode::kShared, 0, 0};
+  acquire("holder", {{.name = "taken"}, {"0", Mode::kPermits, 2, 2}});
+  for (size_t n = 0; n < kOwners; ++n) {
+    acquire("blocked" + std::to_string(n), {crowded, {.name = "taken"}});
   }
+  for (size_t n = 0; n < kOwners; ++n) {
+    const std::string own = std::to_string(n);
+    const std::string next = std::to_string(n + 1);
+    std::vector<Acquire::Item> items = {{own, Mode::kPermits, 1, 2}, {next, Mode::kPermits, 1, 2}};
+    items.resize(2 + n % 2, crowded);
+    acquire(own, items);
+  }
+  const uint64_t before = state.steps();
+  (void)state.apply(Release{.who = {DomainId(), "holder"}, .name = "0"}, context);
+  EXPECT_LT(state.steps() - before, 200 * kOwners);
+  EXPECT_EQ(std::get<Usage>(state.query(Stats{}, context.at)).waits, kOwners);
+  state.check_invariants();
 }
 
 TEST(lock_leases, owners_with_many_locks_expire_incrementally) {

@@ -51,7 +51,6 @@ struct Submit {
       .reply = "ok",
       .said = "submitted",
       .version = 2,
-      .levels = {0, 0, 1},
       .details =
           "A worker checks the script. An invalid script fails the job, whose status shows the "
           "error."};

@@ -10,14 +10,6 @@
 
 namespace quorate::service::task {
 
-void Dispatcher::begin(const ApplyContext& context) {
-  search_steps_ = 0;
-  // At format level 0, other replicas may run a release without these limits.
-  const bool is_limited = context.level > 0;
-  soft_limit_ = is_limited ? limits::kTaskSearchStepsMax : UINT64_MAX;
-  hard_limit_ = is_limited ? limits::kTaskSearchStepsHardMax : UINT64_MAX;
-}
-
 // Registers a worker. If the name is already registered, the new process inherits the task attempts
 // of the old process. The new process lists the attempts that it really has in its first Take
 // command, and the other inherited attempts are then requeued.
@@ -81,7 +73,8 @@ Result<NewLeases> Dispatcher::lease_tasks(const Take& command, const ApplyContex
   for (uint64_t seen = 0; given.size() < command.limit && bytes < limits::kScanBytesMax &&
                           seen < limits::kTaskShapesSeenMax && may_search();
        seen += pool.shapes.size()) {
-    const std::optional<Choice> choice = choose(book_, *worker, search_steps_, hard_limit_);
+    const std::optional<Choice> choice =
+        choose(book_, *worker, search_steps_, limits::kTaskSearchStepsHardMax);
     if (!choice.has_value()) {
       break;
     }
@@ -144,11 +137,10 @@ void Dispatcher::push(std::string_view pool_name, const ApplyContext& context) {
     if (worker.cpu_free() == 0 && !has_light) {
       return;  // the workers are sorted, so the rest have no free processor either
     }
-    // Format level 0 limits the number of batches instead of the number of tasks.
-    const uint64_t held = context.level > 0 ? worker.running() : 0;
+    const uint64_t held = worker.running();
     const std::optional<Choice> choice =
         std::max<uint64_t>(held, worker.batches.size()) < limits::kTaskHeldMax
-            ? choose(book_, worker, search_steps_, hard_limit_)
+            ? choose(book_, worker, search_steps_, limits::kTaskSearchStepsHardMax)
             : std::nullopt;
     if (!choice.has_value()) {
       ++at;

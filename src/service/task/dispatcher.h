@@ -12,6 +12,7 @@
 
 #include "service/task/book.h"
 #include "service/task/choice.h"
+#include "service/task/limits.h"
 #include "service/task/runs.h"
 #include "service/task/tasks.h"
 #include "service/task/verbs.h"
@@ -34,9 +35,9 @@ class Dispatcher {
       : table_(table), due_(due), book_(book), tasks_(tasks), runs_(runs) {}
 
   // Must be called before each command, to renew its budget (limits::kTaskSearchStepsMax).
-  void begin(const ApplyContext& context);
+  void begin() { search_steps_ = 0; }
   // Returns true if the current command may begin another search for a task.
-  [[nodiscard]] bool may_search() const { return search_steps_ < soft_limit_; }
+  [[nodiscard]] bool may_search() const { return search_steps_ < limits::kTaskSearchStepsMax; }
   Answer run(const Register& command, const ApplyContext& context);
   Answer run(const Return& command, const ApplyContext& context);
   Answer run(const Report& command, const ApplyContext& context);
@@ -79,10 +80,6 @@ class Dispatcher {
   Runs& runs_;
   LostWorkers lost_workers_;
   uint64_t search_steps_ = 0;  // of the current command
-  // The current command begins no search once search_steps_ has reached the first limit, and cuts a
-  // search short at the second.
-  uint64_t soft_limit_ = UINT64_MAX;
-  uint64_t hard_limit_ = UINT64_MAX;
 };
 
 }  // namespace quorate::service::task

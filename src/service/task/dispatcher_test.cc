@@ -71,7 +71,7 @@ class TaskSearch : public TaskDispatcher {
     }
   }
   size_t take_in_same_entry(std::string_view name) {
-    dispatcher.begin(context);
+    dispatcher.begin();
     return dispatcher.lease_tasks({.worker = name}, context)->tasks.size();
   }
 };

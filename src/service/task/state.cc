@@ -16,7 +16,7 @@ namespace quorate::service::task {
 
 Answer State::apply(const Command& command, const ApplyContext& context) {
   runs_.begin();
-  dispatcher_.begin(context);
+  dispatcher_.begin();
   book_.yields().reset(context.yielder);
   Answer answer = std::visit([&](const auto& verb) { return run(verb, context); }, command);
   book_.yields().reset(nullptr);

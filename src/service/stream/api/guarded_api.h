@@ -1,8 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // GuardedApi: the Api through which all protocols call the stream service. A new job replaces an
 // ended job of the same name. This class sets Submit::keeps_checkpoint, so that a submission fails
-// rather than discard the only copy of the old job's checkpoint. The field needs format level 1,
-// so a cluster at level 0 refuses every submission that could discard a checkpoint.
+// rather than discard the only copy of the old job's checkpoint.
 #pragma once
 
 #include <concepts>
