@@ -525,13 +525,13 @@ test('runs: the page gives the commands that run the failed tests again, and tho
 
 test('runs: a task says why it waits, shows its arguments and is retried; runs are filtered', async () => {
   const [pool, worker] = ['pictures', '/v1/workers/python-1']
-  const task = (name, file, more) => ({ name, arguments: `'${file}'`, labels: [`task:${name}`], payload: `{"args":["${file}"]}`, ...more })
+  const task = (name, file, more) => ({ name, arguments: `'${file}'`, labels: [name], payload: `{"args":["${file}"]}`, ...more })
   await node.ask('/v1/runs/holiday/tasks', { json: { pool, last: true, tasks: [task('shrink', 'a.png'), task('shrnk', 'b.png'), task('shrink', 'c.png', { after: [2] })] } })
   await open(`/ui/runs/holiday?pool=${pool}`)
   await page.getByText('2 tasks cannot run: the pool pictures has no worker.').waitFor()
-  await node.ask(worker, { method: 'PUT', json: { pool, labels: ['task:shrink'], lease: '5m' } })
+  await node.ask(worker, { method: 'PUT', json: { pool, labels: ['shrink'], lease: '5m' } })
   const { tasks: [{ attempt }] } = await node.ask(`${worker}/take`, { json: { pool, number: 1 } })
-  await page.getByText('1 task cannot run: no worker has the function shrnk.').waitFor()
+  await page.getByText('1 task cannot run: no worker has the label shrnk.').waitFor()
   await button('Waiting').click()
   await eventually(async () => (await words(row('c.png'))).trim() === "3 blocked shrink('c.png') task 2 must end first")
 
@@ -549,7 +549,7 @@ test('runs: a task says why it waits, shows its arguments and is retried; runs a
   await row('holiday-retry').waitFor()
   await button('Failed').click()
   await page.getByText('1 run with failures.').waitFor()
-  await row('holiday').getByText('no worker has the function shrnk').waitFor()
+  await row('holiday').getByText('no worker has the label shrnk').waitFor()
   await node.ask(worker, { method: 'PUT', json: { pool, lease: '1s' } })
   await open('/ui/events')
   await row('was lost').filter({ hasText: 'python-1 of the pool pictures' }).waitFor()

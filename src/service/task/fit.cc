@@ -9,20 +9,9 @@
 namespace quorate::service::task {
 namespace {
 
-// These label prefixes mark a worker that runs functions instead of shell commands. Such a worker
-// gets only tasks that require a label with one of these prefixes.
-constexpr std::string_view kFunctionLabel = "task:";
-constexpr std::string_view kPickleLabel = "pickle:";
-
 // The reason why a worker cannot run a task, in the order of the checks. A larger value means that
 // the worker has passed more checks.
 enum class Obstacle : uint8_t { kNoWorker, kLabels, kSize, kUnfit, kDraining, kRoom, kNone };
-
-bool has_functions(const std::vector<std::string_view>& labels) {
-  return std::any_of(labels.begin(), labels.end(), [](std::string_view label) {
-    return label.starts_with(kFunctionLabel) || label.starts_with(kPickleLabel);
-  });
-}
 
 bool has_label(const Worker& worker, std::string_view label) {
   const std::vector<std::string_view>& labels = worker.record->labels;
@@ -31,8 +20,7 @@ bool has_label(const Worker& worker, std::string_view label) {
 
 bool has_labels(const Worker& worker, const Needs& needs) {
   return std::all_of(needs.labels.begin(), needs.labels.end(),
-                     [&worker](std::string_view label) { return has_label(worker, label); }) &&
-         (has_functions(needs.labels) || !has_functions(worker.record->labels));
+                     [&worker](std::string_view label) { return has_label(worker, label); });
 }
 
 uint64_t slots_of(const std::vector<Slots>& all, std::string_view name) {
@@ -86,20 +74,13 @@ std::string size_text(const Needs& needs) {
 // that no worker has. The list is empty if each label exists, but no single worker has them all.
 std::string labels_text(const Needs& needs, const std::vector<std::string_view>& missing) {
   if (!missing.empty()) {
-    const std::string_view label = missing.front();
-    return label.starts_with(kFunctionLabel)
-               ? "no worker has the function " + readable(label.substr(kFunctionLabel.size()))
-           : label.starts_with(kPickleLabel) ? "no worker accepts pickled calls of Python " +
-                                                   readable(label.substr(kPickleLabel.size()))
-                                             : "no worker has the label " + readable(label);
+    return "no worker has the label " + readable(missing.front());
   }
   std::string labels;
   for (const std::string_view label : needs.labels) {
     labels += (labels.empty() ? "" : ", ") + readable(label);
   }
-  return has_functions(needs.labels) ? "no worker has all of the labels " + labels
-         : labels.empty()            ? "the workers of the pool run only their own functions"
-                                     : "no worker that runs commands has the labels " + labels;
+  return "no worker has all of the labels " + labels;
 }
 
 std::string room_text(const Pool& pool, const Needs& needs) {

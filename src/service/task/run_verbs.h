@@ -291,26 +291,16 @@ struct Cancel {
   static constexpr Rule kReason = {.max = limits::kNameBytesMax,
                                    .text = "Reason to show in the status of the run.",
                                    .example = R"("a newer commit")"};
-  static constexpr Rule kUnstarted = {
-      .text = "Cancel a task in `tasks` only if no worker has received it yet (default: false).",
-      .example = "false"};
 
   std::string_view run = {};
   std::string_view pool = kDefaultPool;
   std::vector<TaskNumber> tasks = {};
   std::string_view reason = {};
-  bool unstarted = false;
   static constexpr void fields(auto& self, auto& io) {
     io("run", self.run, kRunName);
     io("pool", self.pool, kPool);
     io("tasks", self.tasks, kTasks);
     io("reason", self.reason, kReason);
-    io("unstarted", self.unstarted, kUnstarted);
-  }
-  [[nodiscard]] FieldError error() const {
-    return unstarted && tasks.empty()
-               ? FieldError{Code::kInvalidArgument, "'unstarted' needs a list of 'tasks'"}
-               : FieldError();
   }
   bool operator==(const Cancel&) const = default;
 };

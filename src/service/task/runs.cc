@@ -322,7 +322,7 @@ Answer Runs::run(const Cancel& command, const ApplyContext& context) {
   uint64_t count = 0;
   for (const TaskNumber task : command.tasks) {
     const Course course = book_.course_of(run->number, task);
-    if (course.state != TaskState::kEnded && (!command.unstarted || course.tries == 0)) {
+    if (course.state != TaskState::kEnded) {
       spend(tasks_.end_unrun(*run, task, Verdict::kCancelled, context));
       ++count;
     }

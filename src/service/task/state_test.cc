@@ -236,8 +236,7 @@ class TaskScript final : public MachineScript<State> {
     if (line.verb == "cancel") {
       return Cancel{.run = line.arg(0),
                     .tasks = tasks_of(line, "tasks"),
-                    .reason = option_text(line, "reason"),
-                    .unstarted = is_set(line, "unstarted")};
+                    .reason = option_text(line, "reason")};
     }
     if (line.verb == "retry") {
       return Rerun{.run = line.arg(0), .tasks = tasks_of(line, "tasks")};

@@ -49,7 +49,7 @@ std::vector<Golden<Command>> commands() {
        "0001720170040101740178016602030101670101016c0101620101010102c0843dc0843d0104"
        "0161010107000000000000000000"},
       {Configure{"r", "p", {.weight = 2, .suite = "s"}}, "010172017000010200000000000101730000"},
-      {Cancel{"r", "p", {TaskNumber(2)}, "w", true}, "02017201700102017701"},
+      {Cancel{"r", "p", {TaskNumber(2)}, "w"}, "020172017001020177"},
       {Drop{"r", "p"}, "0301720170"},
       {Register{"w", "p", 2, 3, {{"g", 1}}, {"b"}, kSecond, "a:1"},
        "0401770170020301016701010162c0843d03613a31"},
@@ -155,7 +155,9 @@ TEST(task_verbs, every_field_is_encoded) {
   expect_all_fields<Query>();
 }
 
-TEST(task_verbs, responses_round_trip_and_truncation_is_detected) { expect_answers_to_come_back(answers()); }
+TEST(task_verbs, responses_round_trip_and_truncation_is_detected) {
+  expect_answers_to_come_back(answers());
+}
 
 TEST(task_verbs, the_number_of_tasks_per_submit_is_limited) {
   Submit submit = {.run = "r", .tasks = std::vector<Submit::Task>(1'000, {.name = "t"})};

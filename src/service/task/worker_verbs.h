@@ -68,14 +68,10 @@ struct Register {
                                    .example = "17179869184"};
   static constexpr Rule kSlots = {.max = limits::kTaskNeedsMax,
                                   .text = "Other resources that tasks may need, such as GPUs."};
-  static constexpr Rule kLabels = {
-      .max = limits::kTaskNeedsMax,
-      .text =
-          "Capabilities of the worker that tasks may require. The prefixes `task:` and `pickle:` "
-          "mark a worker that runs functions instead of shell commands; it gets only tasks that "
-          "require such a label.",
-      .example = R"(["linux","x86"])",
-      .each = &kNeedName};
+  static constexpr Rule kLabels = {.max = limits::kTaskNeedsMax,
+                                   .text = "Capabilities of the worker that tasks may require.",
+                                   .example = R"(["linux","x86"])",
+                                   .each = &kNeedName};
   static constexpr Rule kLease = {
       .min = 1'000,
       .max = 3'600'000,
