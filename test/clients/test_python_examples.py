@@ -52,7 +52,7 @@ def test_types(tmp_path):
 
 
 def test_the_code_of_the_readme_runs(shared, monkeypatch, tmp_path):
-    """Runs all code blocks in order, except the one for tasks, which needs a worker."""
+    """Runs all code blocks in order."""
     async def first_change(*arguments):
         async for change in watch_async(*arguments):
             yield change
@@ -65,7 +65,7 @@ def test_the_code_of_the_readme_runs(shared, monkeypatch, tmp_path):
                   (EXAMPLES.parent / "README.md").read_text())
     blocks = re.findall(r"^```python\n(.*?)^```$", page, re.M | re.S)
     program = tmp_path / "readme.py"  # a stream job needs the source of its functions
-    program.write_text("".join(block for block in blocks if "@quorate.task" not in block))
+    program.write_text("".join(blocks))
     names = runpy.run_path(str(program), {"build": list, "read_from_database": str, "resize": str})
     asyncio.run(names["main"]())
 
@@ -101,18 +101,6 @@ def test_worker(shared):
         assert worker.returncode == 0
         stats = mails.stats()
         assert (stats["waiting"] + stats["delayed"], stats["in_flight"]) == (1, 0)
-
-
-def test_thumbnails(shared):
-    workers = [start(shared, "thumbnails.py", "worker") for _ in range(2)]
-    assert all("waits for tasks" in worker.stdout.readline() for worker in workers)
-    client = start(shared, "thumbnails.py", "run", "holiday", "a.png", "b.png", "c.txt")
-    said, _ = client.communicate(timeout=60)
-    assert client.returncode == 1 and said.splitlines()[3:] == [
-        "a-100.png", "b-100.png", "ValueError: c.txt is no picture"]
-    for worker in workers:
-        worker.send_signal(signal.SIGTERM)
-        assert worker.wait(30) == 0
 
 
 def test_cron(shared):

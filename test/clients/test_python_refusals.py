@@ -28,7 +28,7 @@ WRONG = {int: [1.9, True, "1", float("nan")],
 # Valid arguments, by parameter name.
 GOOD = {"key": "k", "name": "n", "value": "1", "body": "1", "keys": ["k"], "names": ["n"],
         "messages": ["1"], "items": {"k": "1"}, "prefix": "k", "index": "i", "field": "f",
-        "script": "SELECT 1", "worker": "w", "verb": "ack", "works": [], "loader": lambda: "1"}
+        "script": "SELECT 1", "worker": "w", "verb": "ack", "loader": lambda: "1"}
 REFUSED = (TypeError, ValueError, quorate.InvalidArgument)
 
 
@@ -88,7 +88,7 @@ def kind_of(hint):
 
 def wrong_calls(function):
     """Yields each parameter, with arguments in which only that parameter is invalid."""
-    known = {**vars(typing_extensions), "Future": quorate.Future}
+    known = vars(typing_extensions)
     hints = typing.get_type_hints(function.__init__ if inspect.isclass(function) else function,
                                   localns=known)
     kinds, good = {}, {}
@@ -154,9 +154,9 @@ def test_options_of_clients_and_tasks_are_refused_likewise(nodes, twin, opened, 
             with pytest.raises(REFUSED):
                 opened(twin.LockSession(nodes, **{name: value}))
     run = opened(quorate.Tasks(nodes)).run("needs")
-    assert accepted(quorate.task(print).using, lambda task: run.submit(task.of())) == []
-    for wrong in (lambda: quorate.TaskWorker([quorate.task(print)], nodes, labels="gpu"),
-                  lambda: work.command("true", labels="gpu").row(),
+    assert accepted(quorate.command,
+                    lambda task: run.submit(quorate.command("true", **task.needs))) == []
+    for wrong in (lambda: work.command("true", labels="gpu").row(),
                   lambda: quorate.Barrier(None, "b", 1.5),
                   lambda: types.fence_query(("lock", True)),
                   lambda: types.fence_query(("lock", 1, 0.0))):

@@ -10,6 +10,7 @@ import pathlib
 import re
 import time
 
+import httpx
 import pytest
 import redis
 
@@ -35,9 +36,10 @@ WITHOUT_SCENE = {
         "POST /v1/queues/{queue}/copy", "POST /v1/queues/{queue}/restore"],
     "for the stream engine": [
         "* /v1/stream-workers/*", "GET /v1/jobs/{job}/state", "POST /v1/queues/{queue}/append"],
-    "for workers; test_python_tasks.py covers TaskWorker": [
+    "for workers": [
         "POST /v1/attempts/*", "DELETE /v1/workers/{worker}", "POST /v1/workers/{worker}/beat",
-        "POST /v1/workers/{worker}/next", "POST /v1/workers/{worker}/take"],
+        "POST /v1/workers/{worker}/next", "POST /v1/workers/{worker}/take",
+        "PUT /v1/workers/{worker}"],
     "a LockSession sends these by itself, in the background or after a failure": [
         "GET /v1/lock-owners/*", "POST /v1/lock-owners/*"],
     "the client does the same by another route": [
@@ -144,7 +146,8 @@ def runs(_, nodes):
         assert len(list(run.results())) == len(list(run.follow())) == 2
         assert run.retry(1).cancel() == 1
         run.drop()
-        tasks.ask(tasks.calls.register("w", {"lease": "5m"}))
+        assert httpx.put(f"http://{nodes[0]}/v1/workers/w",
+                         json={"pool": "mine", "lease": "5m"}).is_success
         for undo in (False, True):
             assert tasks.drain("w", undo=undo) == 0 and tasks.workers()[0]["draining"] != undo
 

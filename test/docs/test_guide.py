@@ -13,7 +13,7 @@ import threading
 import pytest
 
 from cluster import BINARY, STEADY, Cluster
-from task_functions import worker_of
+from workers import Fleet
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 sys.path.insert(0, str(ROOT / "clients/python"))
@@ -100,22 +100,11 @@ def test_the_cache_from_python(shared, capsys):
     assert names["user"] == b"read from the database"
 
 
-def test_tasks_from_python(shared, tmp_path, monkeypatch):
-    module, calls, executor = blocks("python", "python-tasks")
-    (tmp_path / "pictures.py").write_text(module)
-    monkeypatch.chdir(tmp_path)
-    monkeypatch.setenv("PYTHONPATH", str(ROOT / "clients/python"))
-    monkeypatch.setenv("QUORATE_NODES", at(shared, "127.0.0.1:8001"))
-
-    def output_of(block):
-        return subprocess.check_output([sys.executable, "-c", at(shared, block)], text=True,
-                                       timeout=120)
-
-    with worker_of(shared, "pictures", "--pickle", "--cpu", "1"):
-        assert output_of(calls) == "a.png has 100 pixels\n3\n"
-        assert output_of(executor) == "168\n"
-        lines = output_of(blocks("python", "tasks")[0]).splitlines()
-    assert lines[0].startswith("0.png has 100 pixels by ") and lines[3] == "passed"
+def test_tasks_from_python(shared, tmp_path, capsys):
+    with Fleet(shared, tmp_path, 1):
+        exec(at(shared, blocks("python", "tasks")[0]), {})  # pylint: disable=exec-used
+    lines = capsys.readouterr().out.splitlines()
+    assert "echo reading 0.png passed on w1" in lines and lines[3] == "passed"
     said = run_commands(shared, tmp_path, "tasks")
     for shown in ("reading 2.png", "thumbnails-retry-", "audit ok", '"outcome":"passed"'):
         assert shown in said

@@ -1,127 +1,27 @@
 # SPDX-License-Identifier: Apache-2.0
 """Black-box tests of task runs, with failures of worker processes, nodes and connections."""
+import asyncio
+import datetime
+import decimal
 import json
-import multiprocessing
 import os
 import pathlib
 import signal
 import subprocess
-import sys
 import threading
+import uuid
 
 import pytest
 
 from cluster import BINARY, STEADY, Cluster
-from locking import PACKAGE, nodes_of, quorate
-from proxy import Proxy
+from locking import nodes_of, quorate
+from workers import Fleet, Worker
 
 from quorate import aio  # locking.py sets sys.path  # isort: skip
 
-# A worker process. Each function call appends a line to the file `calls`.
-WORKER = r"""
-import pathlib, signal, sys, time
-sys.path.insert(0, sys.argv[1])
-import quorate
 
-def note(text):
-    with open(sys.argv[3], "a") as calls:
-        calls.write(text + "\n")
-
-@quorate.task
-def double(number, pause=0.0):
-    note(str(number))
-    time.sleep(pause)
-    return 2 * number
-
-@quorate.task
-def double_after(number, path):
-    note(str(number))
-    while not pathlib.Path(path).exists():
-        time.sleep(0.02)
-    return 2 * number
-
-@quorate.task
-def fail(times, path):
-    '''Fails so many times.'''
-    note(path)
-    if pathlib.Path(sys.argv[3]).read_text().split().count(path) <= times:
-        raise RuntimeError("not yet")
-
-@quorate.task
-def leave():
-    sys.exit("enough")
-
-@quorate.task
-def misname():
-    raise OSError("no file caf\udce9")
-
-worker = quorate.TaskWorker([double, double_after, fail, leave, misname], sys.argv[2], cpu=4,
-                            lease=2, timeout=60,
-                            **({"name": sys.argv[4]} if len(sys.argv) > 4 else {}))
-signal.signal(signal.SIGTERM, lambda *_: worker.stop())
-worker.run()
-"""
-
-
-@quorate.task
-def double(number, pause=0.0):
-    raise NotImplementedError("the workers have it")
-
-
-@quorate.task
-def double_after(number, path):
-    raise NotImplementedError("the workers have it")
-
-
-@quorate.task(retries=3)
-def fail(times, path):
-    raise NotImplementedError("the workers have it")
-
-
-@quorate.task
-def leave():
-    raise NotImplementedError("the workers have it")
-
-
-@quorate.task
-def misname():
-    raise NotImplementedError("the workers have it")
-
-
-def handles_sigterm(process):
-    status = pathlib.Path(f"/proc/{process.pid}/status").read_text()
-    caught = int(status.partition("SigCgt:")[2].split()[0], 16)
-    return bool(caught >> (signal.SIGTERM - 1) & 1)
-
-
-class Workers:
-    """A set of worker processes. replace() restarts those that were killed."""
-
-    def __init__(self, cluster, directory, count):
-        self.calls = pathlib.Path(directory) / "calls"
-        self.calls.touch()
-        self._script = pathlib.Path(directory) / "worker.py"
-        self._script.write_text(WORKER)
-        self._cluster, self._nodes = cluster, ",".join(nodes_of(cluster))
-        self.processes = [self.start() for _ in range(count)]
-
-    def start(self, *name):
-        return subprocess.Popen(["setpriv", "--pdeathsig", "KILL", sys.executable, self._script,
-                                 PACKAGE, self._nodes, self.calls, *name])
-
-    def kill(self, at=0):
-        self.processes[at].kill()
-        self.processes[at].wait()
-
-    def replace(self, at=0):
-        self.kill(at)
-        self.processes[at] = self.start()
-
-    def stop(self):
-        for process in self.processes:
-            self._cluster.wait(lambda at=process: "" if handles_sigterm(at) else "it starts yet")
-            process.terminate()
-        return [process.wait(60) for process in self.processes]
+def shell(script, **needs):
+    return quorate.command("sh", "-c", script, **needs)
 
 
 @pytest.fixture(scope="module")
@@ -133,11 +33,8 @@ def shared(tmp_path_factory):
 
 @pytest.fixture(scope="module")
 def workers(shared, tmp_path_factory):
-    made = Workers(shared, tmp_path_factory.mktemp("workers"), 2)
-    with tasks_of(shared) as tasks:
-        shared.wait(lambda: "" if len(tasks.workers()) >= 2 else "a worker has not registered")
-    yield made
-    assert made.stop() == [0, 0]
+    with Fleet(shared, tmp_path_factory.mktemp("workers")) as fleet:
+        yield fleet
 
 
 def tasks_of(cluster, **options):
@@ -149,50 +46,62 @@ def run_cli(cluster, *words, **options):
     return subprocess.run(command, capture_output=True, text=True, timeout=60, **options)
 
 
-def test_a_function_may_fail_in_any_way(shared, workers):
-    """A failure affects only its own task, not the worker or the results of other tasks."""
-    with tasks_of(shared) as tasks:
-        run = tasks.run("ways-to-fail")
-        run.submit(*[leave.of()] * 10, misname.of(), double.of(21), last=True)
-        assert run.wait(60).outcome == "failed"
-        *left, misnamed, passed = run.results()
-        assert {result.message for result in left} == {"SystemExit: enough"}
-        assert misnamed.message == r"OSError: no file caf\udce9"
-        assert passed.value == 42
+def test_a_payload_and_a_value_keep_their_types(shared):
+    payload = {"given": (
+        datetime.datetime(2026, 1, 2, 3, 4, 5, 6, datetime.timezone.utc), datetime.date.max,
+        datetime.time(2, 30, fold=1), datetime.timedelta(-1, 2, 3), decimal.Decimal("1.10"),
+        b"\xff", uuid.UUID(int=7), pathlib.Path("a/b"), {1: (2,), (3, 4): {5}}, frozenset([1]),
+        2 ** 80, {"$date": "no date"}, "caf\udce9", float("inf"), None, True, [], {})}
+    worker = shared.running()[0].client(30)
+    with tasks_of(shared, pool="own") as tasks:
+        run = tasks.run("echo")
+        with pytest.raises(TypeError, match="a complex cannot be in the payload"):
+            run.submit(quorate.Work("echo", {"given": 1j}))
+        with pytest.raises(quorate.TooLarge, match="store its data"):
+            run.submit(quorate.Work("echo", {"given": "x" * 300_000}))
+        run.submit(quorate.Work("echo", payload), last=True)
+        worker.call("PUT", "/v1/workers/own", json.dumps({"pool": "own"}))
+        lease, = worker.post("/v1/workers/own/take", {"pool": "own", "number": 1}).json()["tasks"]
+        assert worker.post("/v1/attempts/report", {"pool": "own", "results": [
+            {"attempt": lease["attempt"], "verdict": "passed", "value": lease["payload"]}]}).ok
+        assert [repr(result.value) for result in run.follow()] == [repr(payload)]
+    worker.close()
 
 
-def test_functions_run_on_workers(shared, workers):
+@pytest.mark.usefixtures("workers")
+def test_a_failed_task_is_retried_up_to_its_limit(shared, tmp_path):
+    def fail(times, path):
+        return shell(f"echo try | tee -a {path}; test $(wc -l <{path}) -gt {times}", retries=3)
+
     with tasks_of(shared) as tasks:
-        assert tasks.map("map", [double.of(number) for number in range(2500)]) == [
-            2 * number for number in range(2500)]
         run = tasks.run("flaky", suite="s")
-        assert run.submit(fail.of(2, "x"), fail.of(9, "y")) == [1, 2]
-        assert run.submit(double.of(1, pause=0.2), last=True) == [3]
+        assert run.submit(fail(2, tmp_path / "x"), fail(9, tmp_path / "y")) == [1, 2]
+        assert run.submit(shell("sleep 0.2"), last=True) == [3]
         ends = {result.place: result for result in run.follow()}
         assert (ends[1].verdict, ends[1].tries, ends[1].flaky) == ("passed", 3, True)
         assert (ends[2].verdict, ends[2].tries) == ("failed", 4)
-        assert ends[2].message == "RuntimeError: not yet" and ends[3].seconds >= 0.2
+        assert ends[3].seconds >= 0.2
         end = run.wait()
         assert (end.outcome, end.counts["flaky"], end.counts["failed"]) == ("failed", 1, 1)
         failed, = run.results("failed")
-        assert ends[3].value == 2
-        with pytest.raises(RuntimeError, match="not yet"):
+        with pytest.raises(quorate.TaskFailed, match="failed"):
             failed.value  # pylint: disable=pointless-statement
-        assert b"Traceback" in failed.output
+        assert failed.output == b"try\n"
         run.drop()
         with pytest.raises(quorate.NotFound):
             run.info()
-        assert workers.calls.read_text().split().count("y") == 4
+        assert (tmp_path / "y").read_text() == "try\n" * 4
 
 
 def test_asyncio(shared, workers):
-    import asyncio
-
     async def work():
         async with aio.Tasks(nodes_of(shared), timeout=60) as tasks:
-            assert await tasks.map("aio", [double.of(1), double.of(2)]) == [2, 4]
+            run = tasks.run("aio")
+            await run.submit(shell("echo 1"), shell("echo 2"), last=True)
+            assert (await run.wait()).passed
+            assert [result.output async for result in run.results()] == [b"1\n", b"2\n"]
             run = tasks.run("aio-2")
-            await run.submit(double.of(3))
+            await run.submit(shell("true"))
             with pytest.raises(quorate.TimedOut):
                 await run.wait(timeout=0.1)
             assert await run.cancel(reason="enough") in (0, 1)
@@ -319,7 +228,7 @@ def test_the_paths_of_older_coordinators(shared):
 
 def test_killed_leaders_and_workers_lose_no_task(cluster, directory, rounds):
     """Each task has exactly one result, from its valid attempt, whichever process is killed."""
-    workers, count = Workers(cluster, directory, 3), 50 * rounds(3)
+    count = 50 * rounds(3)
     group = int(cluster.running()[0].client(10).insist(
         "PUT", "/v1/runs/load", "{}").headers["Quorate-Group"])
     ends, failures = [], []
@@ -333,12 +242,14 @@ def test_killed_leaders_and_workers_lose_no_task(cluster, directory, rounds):
 
     follower = threading.Thread(target=follow)
     follower.start()
-    with tasks_of(cluster, timeout=120) as tasks:
+    with Fleet(cluster, directory, 3) as fleet, tasks_of(cluster, timeout=120) as tasks:
         run = tasks.run("load")
         for number in range(count):
-            run.submit(double.of(number, pause=0.1), last=number == count - 1)
+            run.submit(shell(f"sleep 0.1; echo {number}"), last=number == count - 1)
             if number % 50 == 20:
-                workers.replace(number // 50 % 3)
+                worker = fleet.workers[number // 50 % 3]
+                worker.kill()
+                worker.start()
             if number % 50 == 40:
                 victim = cluster.leader(group)
                 victim.kill()
@@ -347,112 +258,34 @@ def test_killed_leaders_and_workers_lose_no_task(cluster, directory, rounds):
         follower.join(60)
         assert not failures and not follower.is_alive(), failures
         assert sorted(result.place for result in ends) == list(range(1, count + 1))
-        assert [result.value for result in run.results()] == [2 * n for n in range(count)]
+        assert [int(result.output) for result in run.results()] == list(range(count))
     audit = run_cli(cluster, "runs", "audit", "load")
     assert audit.returncode == 0 and f"{count} submitted, {count} counted once" in audit.stdout
-    assert workers.stop() == [0, 0, 0]
 
 
 def test_a_worker_that_slept_does_not_count_twice(cluster, directory):
-    workers, ends = Workers(cluster, directory, 1), pathlib.Path(directory) / "ends"
-    with tasks_of(cluster) as tasks:
-        run = tasks.run("slept")
-        run.submit(double_after.of(7, str(ends)), last=True)
-        cluster.wait(lambda: "" if workers.calls.read_text() else "nobody has begun")
-        os.kill(workers.processes[0].pid, signal.SIGSTOP)
-        os.waitpid(workers.processes[0].pid, os.WUNTRACED)  # its threads do not stop at once
+    calls, ends = pathlib.Path(directory, "calls"), pathlib.Path(directory, "ends")
+    with Fleet(cluster, directory, 1) as fleet, tasks_of(cluster) as tasks:
+        run, first = tasks.run("slept"), fleet.workers[0].process
+        run.submit(shell(f"echo 7 >>{calls}; until test -e {ends}; do sleep 0.02; done"), last=True)
+        cluster.wait(lambda: "" if calls.exists() else "nobody has begun")
+        first.send_signal(signal.SIGSTOP)
+        os.waitpid(first.pid, os.WUNTRACED)  # its threads do not stop at once
         ends.touch()
-        workers.processes.append(workers.start())
+        fleet.workers.append(Worker(cluster, fleet.directory / "workers", "second").start())
         assert run.wait(timeout=60).outcome == "passed"
-        os.kill(workers.processes[0].pid, signal.SIGCONT)
+        first.send_signal(signal.SIGCONT)
         cluster.wait(lambda: "" if run.info()["superseded"] == 1 else "its result did not come")
         result, = run.results()
-        assert (result.value, result.tries) == (14, 2)
-        assert workers.calls.read_text().split() == ["7", "7"]
+        assert (result.worker, result.tries) == ("second", 2)
+        assert calls.read_text().split() == ["7", "7"]
     assert "1 late results were not counted" in run_cli(cluster, "runs", "audit", "slept").stdout
-    assert workers.stop() == [0, 0]
-
-
-@pytest.mark.parametrize("trouble", ["away", "refused"])
-def test_a_worker_ends_although_nobody_takes_its_last_result(shared, trouble):
-    began, goes_on = multiprocessing.Event(), multiprocessing.Event()
-
-    @quorate.task(name=f"last-{trouble}")
-    def work():
-        began.set()
-        goes_on.wait()
-
-    with Proxy(shared.nodes[1]) as proxy, tasks_of(shared) as tasks:
-        tasks.run(f"last-{trouble}").submit(work.of(), last=True)
-        worker = quorate.TaskWorker([work], proxy.address, cpu=1, lease=2, timeout=60)
-        running = threading.Thread(target=worker.run, daemon=True)
-        running.start()
-        assert began.wait(60)
-        proxy.works = False
-        if trouble == "away":
-            proxy.close()
-        worker.stop()
-        goes_on.set()
-        running.join(20)
-        assert not running.is_alive()
-
-
-class LostTasks(Proxy):
-    """Drops the responses that contain tasks, once `loses` is set."""
-
-    def __init__(self, node):
-        super().__init__(node)
-        self.loses, self.lost = threading.Event(), threading.Event()
-
-    def pass_on(self, client, body, headers):
-        response = self.send(client, body, headers).getresponse()
-        answer = response.read()
-        if self.loses.is_set() and json.loads(answer or "{}").get("tasks"):
-            self.lost.set()
-            client.rfile.read()  # until the worker disconnects
-        else:
-            client.answer(response.status, answer)
-
-
-def test_a_task_that_comes_while_its_worker_stops_is_done_by_another(shared):
-    began, goes_on = multiprocessing.Event(), multiprocessing.Event()
-
-    @quorate.task(name="stopped-long")
-    def long():
-        began.set()
-        goes_on.wait()
-
-    @quorate.task(name="stopped-short")
-    def short():
-        pass
-
-    with LostTasks(shared.nodes[1]) as proxy, tasks_of(shared) as tasks:
-        first = quorate.TaskWorker([long, short], proxy.address, cpu=2, timeout=60, name="first")
-        second = quorate.TaskWorker([short], nodes_of(shared)[0], cpu=1, timeout=60, name="second")
-        running = [threading.Thread(target=one.run, daemon=True) for one in (first, second)]
-        running[0].start()
-        kept, run = tasks.run("stopped-long"), tasks.run("stopped-short")
-        kept.submit(long.of(), last=True)
-        assert began.wait(60)
-        proxy.loses.set()
-        run.submit(short.of(), last=True)
-        assert proxy.lost.wait(60)
-        first.stop()
-        running[1].start()
-        try:
-            assert run.wait(timeout=30).outcome == "passed", "it waits for the end of the long one"
-        finally:
-            second.stop()
-            goes_on.set()
-        assert kept.wait(timeout=60).outcome == "passed"
-        for one in running:
-            one.join(60)
 
 
 def test_a_cluster_that_is_killed_whole_keeps_its_runs(cluster):
     with tasks_of(cluster) as tasks:
         run = tasks.run("kept", priority=7)
-        run.submit(*(double.of(number) for number in range(3000)), last=True)
+        run.submit(*[shell("true")] * 3000, last=True)
         for node in list(cluster.running()):
             node.kill()
         for node in cluster.nodes.values():
@@ -460,6 +293,6 @@ def test_a_cluster_that_is_killed_whole_keeps_its_runs(cluster):
         cluster.wait_healthy()
         info = run.info()
         assert (info["tasks"], info["waiting"], info["priority"]) == (3000, 3000, 7)
-        assert len(list(run.results("running"))) == 0
+        assert len(list(run.results("running"))) == 0 and len(list(run.results())) == 3000
         assert run.cancel() == 3000
         assert run.wait(timeout=60).counts["cancelled"] == 3000

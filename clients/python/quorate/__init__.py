@@ -7,7 +7,6 @@ from .errors import (AlreadyExists, Corrupted, Deadlock, Error, InvalidArgument,
                      NotFound, PermissionDenied, PreconditionFailed, QuotaExceeded,
                      ResourceExhausted, TaskFailed, TimedOut, TooLarge, Unauthenticated,
                      Unavailable, UnknownOutcome)
-from .executor import Executor, Future, connect
 from .held import Held
 from .locks import LockSession
 from .messages import Peeked
@@ -15,14 +14,12 @@ from .queues import Message, Queue
 from .recipes import Barrier, Election, ReadWriteLock, Semaphore
 from .tasks import Run, Tasks
 from .types import Change, Item, Rated, TxnResult
-from .work import RunEnd, Task, TaskResult, command, task
-from .workers import TaskWorker, current_task
+from .work import RunEnd, TaskResult, Work, command
 
 __all__ = ["Cache", "Client", "Error", "AlreadyExists", "Change", "Corrupted", "Deadlock",
            "InvalidArgument", "Item", "Barrier", "Election", "Held", "LeaseLost", "LockSession",
-           "Message", "Queue", "ReadWriteLock", "Run", "RunEnd", "Semaphore", "Task", "TaskResult",
-           "Peeked", "TaskWorker", "Tasks", "command", "task",
-           "Executor", "Future", "TaskFailed", "connect", "current_task",
+           "Message", "Queue", "ReadWriteLock", "Run", "RunEnd", "Semaphore", "TaskResult",
+           "Peeked", "TaskFailed", "Tasks", "Work", "command",
            "NotFound", "PermissionDenied", "PreconditionFailed", "QuotaExceeded", "Rated",
            "ResourceExhausted", "TimedOut", "TooLarge", "TxnResult", "Unauthenticated",
            "Unavailable", "UnknownOutcome"]

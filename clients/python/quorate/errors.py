@@ -84,8 +84,7 @@ class Corrupted(Error):
 
 
 class TaskFailed(Error):
-    """A task has no value, and no exception of its own that could be raised here. `verdict` says
-    why: crashed, timed_out, lost, not_run, or failed with an exception of an unknown type."""
+    """A task has no value. `verdict` says why, for example failed, timed_out or not_run."""
     code = "task_failed"
 
     def __init__(self, message: str, verdict: str = "failed") -> None:

@@ -1,18 +1,16 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Tasks: functions and commands that the workers of a cluster run. The asyncio version is
-aio/tasks.py."""
+"""Tasks: runs of tasks for the workers of a cluster. The asyncio version is aio/tasks.py."""
 from __future__ import annotations
 
 import time
-from typing import (TYPE_CHECKING, Any, Callable, Dict, Iterable, Iterator, List, Optional,
-                    TypeVar)
+from typing import TYPE_CHECKING, Any, Callable, Dict, Iterator, List, Optional, TypeVar
 
 from .calls import Call
 from .connected import Connected
 from .errors import TimedOut, Unavailable, UnknownOutcome
 from .keys import Options
 from .nodes import Nodes
-from .types import Text, deadline_of, many
+from .types import Text, deadline_of
 from .work import BATCH, Plan, RunEnd, Runs, TaskResult, Work
 
 if TYPE_CHECKING:
@@ -98,15 +96,12 @@ class Run:
 class Tasks(Connected):
     """The runs of a pool of workers. Connects as `Client` does, and threads may share it.
 
-        @quorate.task(retries=2)
-        def resize(path, width): ...
-
         with quorate.Tasks(nodes) as tasks:
             run = tasks.run("thumbnails")
-            run.submit(*(resize.of(path, 100) for path in paths), last=True)
+            run.submit(*(quorate.command("shrink", path) for path in paths), last=True)
             print(run.wait().outcome)
             for result in run.results():
-                print(result.value)
+                print(result.name, result.verdict)
     """
 
     def __init__(self, nodes: Nodes = "127.0.0.1:8001", *, pool: Text = "default",
@@ -132,16 +127,8 @@ class Tasks(Connected):
     def workers(self) -> List[Dict[str, Any]]:
         return self.ask(self.calls.workers())
 
-    def map(self, name: Text, works: Iterable[Work], **plan: Unpack[Plan]) -> List[Any]:
-        """Submits a whole run, waits for it, and returns what the functions returned, in order.
-        Raises the exception of the first task that did not pass."""
-        run = self.run(name, **plan)
-        run.submit(*many(works, "works"), last=True)
-        run.wait()
-        return [result.value for result in run.results()]
-
     def ask(self, call: Call[T]) -> T:
-        """Sends a call. Runs and executors use this."""
+        """Sends a call. Runs use this."""
         return self._transport.ask(call)
 
     def linger(self, make: Callable[[], Call[T]], wait: float) -> T:

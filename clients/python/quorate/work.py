@@ -2,13 +2,10 @@
 """The types and requests for runs of tasks. The blocking and asyncio clients share them."""
 from __future__ import annotations
 
-import asyncio
-import inspect
 import json
 from dataclasses import dataclass, field
-from typing import (TYPE_CHECKING, Any, Awaitable, Callable, Coroutine, Dict, Generic, Iterable,
-                    List, Literal, Mapping, Optional, Sequence, Tuple, Type, TypedDict, TypeVar,
-                    Union, cast, overload)
+from typing import (TYPE_CHECKING, Any, Callable, Dict, Iterable, List, Mapping, Optional, Sequence,
+                    Tuple, TypedDict, TypeVar)
 from urllib.parse import quote
 
 from .calls import Call
@@ -16,23 +13,15 @@ from .errors import TaskFailed, TooLarge
 from .http import Answer
 from .keys import Keys, json_of, only
 from .types import Text, duration, many, put_bytes, take_bytes, to_bytes, whole
-from .values import BYTES_MOST, Inputs, decode_error, decode_value, summary, to_json
+from .values import BYTES_MOST, from_json, to_json
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
 
-    from .executor import Future
-
 T = TypeVar("T")
-R = TypeVar("R")
 
 # The maximum number of tasks per request.
 BATCH = 1000
-
-Errors = Union[Type[BaseException], Tuple[Type[BaseException], ...]]
-# Dependencies: positions in a named run, or futures.
-Others = Sequence[Union[int, "Future[Any]"]]
-AFTER: Tuple[Literal["after", "after_success"], ...] = ("after", "after_success")
 
 
 class Needs(TypedDict, total=False):
@@ -43,8 +32,8 @@ class Needs(TypedDict, total=False):
     locks: Sequence[str]           # no two tasks with the same lock run at a time
     labels: Sequence[str]          # only a worker that has all of these runs it
     alone: bool                    # its worker runs nothing else meanwhile
-    after: Others                  # tasks that must have ended
-    after_success: Others          # tasks that must have succeeded
+    after: Sequence[int]           # positions of the tasks that must have ended
+    after_success: Sequence[int]   # positions of the tasks that must have succeeded
     expected: float                # expected duration; the longest task starts first
     time_limit: float              # the task is killed after this time
     retries: int                   # number of retries after a failure
@@ -64,114 +53,29 @@ class Plan(TypedDict, total=False):
 
 
 _TIMES = ("expected", "time_limit", "backoff", "keep", "seal_after")
-_LISTS = ("locks", "labels", *AFTER)
+_LISTS = ("locks", "labels", "after", "after_success")
 
 
 @dataclass(frozen=True)
 class Work:
-    """A task to submit: `Task.of()` and `command()` make them."""
+    """A task to submit. Its worker interprets the payload; see `command()`."""
     name: str
     payload: Mapping[str, Any]
     needs: Needs = field(default_factory=Needs)
-    arguments: str = ""            # for display
 
     def row(self) -> Dict[str, Any]:
         """Returns the task in the format of the API."""
-        payload = json.dumps(self.payload, separators=(",", ":"))
+        payload = json.dumps(to_json(dict(self.payload)), separators=(",", ":"))
         if len(payload) > BYTES_MOST:
-            raise TooLarge(f"the call of {self.name} has {len(payload)} bytes, and must have at "
-                           f"most {BYTES_MOST}: store its data, and pass where they are")
-        return {**shown(self.needs), "name": self.name, "arguments": self.arguments,
-                "payload": payload}
+            raise TooLarge(f"the payload of {self.name} has {len(payload)} bytes, and must have "
+                           f"at most {BYTES_MOST}: store its data, and pass where they are")
+        return {**shown(self.needs), "name": self.name, "payload": payload}
 
 
-def command(*words: str, name: Optional[str] = None, **needs: Any) -> Work:
-    """Returns a task that runs a program with arguments on a `quorate worker`. `needs` is as for
-    @task."""
+def command(*words: str, name: Optional[str] = None, **needs: Unpack[Needs]) -> Work:
+    """Returns a task that runs a program with arguments on a `quorate worker`."""
     only(needs, Needs.__optional_keys__)
-    return Work(name or " ".join(words), {"command": list(words)}, Needs(**needs))  # type: ignore
-
-
-class Task(Generic[R]):
-    """A function that workers can run. Calling it directly runs it locally."""
-
-    def __init__(self, function: Callable[..., R], name: str, needs: Needs,
-                 retry_on: Errors = BaseException) -> None:
-        self.function, self.name, self.needs, self.retry_on = function, name, needs, retry_on
-        self.__doc__ = function.__doc__
-
-    def __call__(self, /, *args: Any, **kwargs: Any) -> R:
-        return self.function(*args, **kwargs)
-
-    @property
-    def label(self) -> str:
-        """Workers that know the function have this label."""
-        return "task:" + self.name
-
-    @overload
-    def submit(self: Task[Coroutine[Any, Any, T]], /, *args: Any, **kwargs: Any) -> Future[T]: ...
-
-    @overload
-    def submit(self, /, *args: Any, **kwargs: Any) -> Future[R]: ...
-
-    def submit(self, /, *args: Any, **kwargs: Any) -> Future[Any]:
-        """Calls the function on a worker of the cluster that was set by connect()."""
-        from .executor import connected  # pylint: disable=import-outside-toplevel  # a cycle
-        return connected().submit(self, *args, **kwargs)
-
-    def using(self, **needs: Unpack[Needs]) -> Task[R]:
-        """Returns a copy with other needs: shrink.using(cpu=4, after=[first]).submit(path)."""
-        only(needs, Needs.__optional_keys__)
-        return Task(self.function, self.name, {**self.needs, **needs}, self.retry_on)
-
-    def of(self, /, *args: Any, **kwargs: Any) -> Work:
-        """Returns a call of the function, for Run.submit()."""
-        work = self.work(args, kwargs, None)
-        if not all(isinstance(other, int) for kind in AFTER for other in work.needs.get(kind, ())):
-            raise TypeError("a task of a named run must name others by their places")
-        return work
-
-    def work(self, args: Sequence[Any], kwargs: Mapping[str, Any], inputs: Inputs) -> Work:
-        """Returns a call whose arguments may be futures, which are appended to `inputs`."""
-        payload = {"function": self.name, "args": to_json(list(args), inputs),
-                   "kwargs": to_json(dict(kwargs), inputs)}
-        return Work(self.name, payload, with_label(self.needs, self.label), summary(args, kwargs))
-
-
-def complete(value: Any) -> Any:
-    """Returns the result of a function, and awaits it first if the function is `async def`."""
-    async def wait(awaitable: Awaitable[Any]) -> Any:
-        return await awaitable
-
-    return asyncio.run(wait(value)) if inspect.isawaitable(value) else value
-
-
-def with_label(needs: Needs, label: str) -> Needs:
-    return {**needs, "labels": [*many(needs.get("labels", ()), "labels"), label]}
-
-
-@overload
-def task(function: Callable[..., R]) -> Task[R]: ...
-
-
-@overload
-def task(function: None = None, *, name: Optional[str] = None, retry_on: Errors = BaseException,
-         **needs: Any) -> Callable[[Callable[..., R]], Task[R]]: ...
-
-
-def task(function: Optional[Callable[..., Any]] = None, *, name: Optional[str] = None,
-         retry_on: Errors = BaseException, **needs: Any) -> Any:
-    """Turns a function into a Task: @task, or @task(retries=2, cpu=4). Client and worker identify
-    it by its name. Only the exceptions in `retry_on` cause a retry."""
-    only(needs, Needs.__optional_keys__)
-    for kind in retry_on if isinstance(retry_on, tuple) else (retry_on,):
-        if not (isinstance(kind, type) and issubclass(kind, BaseException)):
-            raise TypeError("retry_on must be a class of exceptions, or a tuple of them")
-
-    def make(made: Callable[..., Any]) -> Task[Any]:
-        return Task(made, name or made.__name__, cast(Needs, needs), retry_on)
-
-    return make if function is None else make(function)
+    return Work(name or " ".join(words), {"command": list(words)}, needs)
 
 
 @dataclass(frozen=True)
@@ -189,7 +93,7 @@ class TaskResult:
     flaky: bool
     sequence: int
     why: str                       # why it is waiting
-    encoded: bytes = field(repr=False)  # its encoded return value or exception
+    encoded: bytes = field(repr=False)  # the value that its worker has reported
 
     @property
     def passed(self) -> bool:
@@ -197,24 +101,17 @@ class TaskResult:
 
     @property
     def value(self) -> Any:
-        """The return value of the function. Raises its exception, or TaskFailed."""
-        return self.decode(may_unpickle=False)
-
-    def decode(self, *, may_unpickle: bool) -> Any:
-        """Like `value`. Set `may_unpickle` only if you trust the worker to run code in this
-        process."""
+        """The decoded value. Raises TaskFailed unless the task has passed and has a value."""
         title = f"task {self.place} ({self.name})"
         if self.verdict == "passed" and self.encoded:
-            return decode_value(self.encoded, may_unpickle)
+            return from_json(self.encoded)
         if self.verdict == "passed":
             raise TaskFailed(f"{title} has passed without a value: it is a command, or the cluster "
                              "had no room for it", self.verdict)
         if self.state != "ended":
             raise TaskFailed(f"{title} has not ended", self.verdict)
-        failed = TaskFailed(f"{title}: {self.verdict}" + (self.message and f": {self.message}"),
-                            self.verdict)
-        where = f"{title} on {self.worker}"
-        raise decode_error(self.encoded, may_unpickle, where, failed) if self.encoded else failed
+        raise TaskFailed(f"{title}: {self.verdict}" + (self.message and f": {self.message}"),
+                         self.verdict)
 
     @classmethod
     def of(cls, row: Mapping[str, Any]) -> TaskResult:
@@ -256,16 +153,11 @@ class Runs:
 
     def submit(self, run: Text, works: Sequence[Work], last: bool, plan: Plan) -> Call[int]:
         """The result is the position of the first task."""
-        return self.add(run, [work.row() for work in works], {"last": last, **shown(plan)})
-
-    def add(self, run: Text, rows: Sequence[Mapping[str, Any]],
-            more: Mapping[str, Any]) -> Call[int]:
-        body = {"tasks": rows, **more}
+        body = {"tasks": [work.row() for work in works], "last": last, **shown(plan)}
         return self.post(_path(run, "tasks"), body, lambda answer: int(answer.json()["first"]))
 
-    def cancel(self, run: Text, places: Iterable[int], reason: str,
-               unstarted: bool = False) -> Call[int]:
-        body = {"tasks": list(places), "reason": reason, "unstarted": unstarted}
+    def cancel(self, run: Text, places: Iterable[int], reason: str) -> Call[int]:
+        body = {"tasks": list(places), "reason": reason}
         return self.post(_path(run, "cancel"), body, lambda answer: int(answer.json()["count"]))
 
     def retry(self, run: Text, places: Iterable[int]) -> Call[bytes]:
@@ -283,10 +175,10 @@ class Runs:
     def info(self, run: Text) -> Call[Dict[str, Any]]:
         return self.get(_path(run), {}, json_of)
 
-    def results(self, run: Text, which: str, after: int,
-                limit: int = BATCH) -> Call[Tuple[List[TaskResult], Optional[int]]]:
+    def results(self, run: Text, which: str,
+                after: int) -> Call[Tuple[List[TaskResult], Optional[int]]]:
         """The result is a page, and the position after which the next page begins, if any."""
-        query = {"which": which, "after": after, "limit": limit, "details": "true"}
+        query = {"which": which, "after": after, "limit": BATCH, "details": "true"}
         return self.get(_path(run, "tasks"), query, _page)
 
     def end(self, run: Text, wait: float) -> Call[Optional[RunEnd]]:
@@ -309,23 +201,6 @@ class Runs:
 
     def workers(self) -> Call[List[Dict[str, Any]]]:
         return self.get("/v1/workers", {}, lambda answer: list(answer.json()["workers"]))
-
-    # ---- the requests of workers -----------------------------------------------------------------
-
-    def worker(self, name: str, verb: str, body: Mapping[str, Any]) -> Call[Dict[str, Any]]:
-        return self.post(f"/v1/workers/{quote(name, safe='')}/{verb}", body, json_of)
-
-    def register(self, name: str, body: Mapping[str, Any]) -> Call[int]:
-        return self._keys.write("PUT", "/v1/workers/" + quote(name, safe=""),
-                                lambda answer: int(answer.json()["instance"]), None,
-                                self._body(body))
-
-    def leave(self, name: str) -> Call[None]:
-        return self._keys.write("DELETE", "/v1/workers/" + quote(name, safe=""), lambda _: None,
-                                {"pool": self._pool})
-
-    def report(self, results: Sequence[Mapping[str, Any]]) -> Call[None]:
-        return self.post("/v1/attempts/report", {"results": list(results)}, lambda _: None)
 
     # ---- requests -------------------------------------------------------------------------------
 

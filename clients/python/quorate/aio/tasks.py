@@ -4,14 +4,13 @@ from __future__ import annotations
 
 import asyncio
 import time
-from typing import (TYPE_CHECKING, Any, AsyncIterator, Callable, Dict, Iterable, List, Optional,
-                    TypeVar)
+from typing import TYPE_CHECKING, Any, AsyncIterator, Callable, Dict, List, Optional, TypeVar
 
 from ..calls import Call
 from ..errors import TimedOut, Unavailable, UnknownOutcome
 from ..keys import Options
 from ..nodes import Nodes
-from ..types import Text, deadline_of, many
+from ..types import Text, deadline_of
 from ..work import BATCH, Plan, RunEnd, Runs, TaskResult, Work
 from .connected import Connected
 
@@ -105,12 +104,6 @@ class Tasks(Connected):
 
     async def workers(self) -> List[Dict[str, Any]]:
         return await self.ask(self.calls.workers())
-
-    async def map(self, name: Text, works: Iterable[Work], **plan: Unpack[Plan]) -> List[Any]:
-        run = self.run(name, **plan)
-        await run.submit(*many(works, "works"), last=True)
-        await run.wait()
-        return [result.value async for result in run.results()]
 
     async def ask(self, call: Call[T]) -> T:
         return await self._transport.ask(call)
