@@ -282,7 +282,7 @@ class ServicesBench {
   const double seconds_;
   QuorateStore store_;
   std::vector<uint16_t> ports_;  // the HTTP ports of the running nodes
-  CacheLoad cache_{Speech::kHttp, kCachedKeys};
+  CacheLoad cache_{kCachedKeys};
   uint32_t runs_ = 0;
 };
 

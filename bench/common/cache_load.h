@@ -20,8 +20,6 @@ inline constexpr size_t kCachedKeys = 10'000;
 inline constexpr uint64_t kReadsPercent = 80;
 inline constexpr size_t kPaddingBytes = 100;
 
-enum class Speech { kHttp, kResp };
-
 inline Conversation::Heard hear_http(std::string_view answer, std::string_view& body) {
   if (http_size(answer) == 0) {
     return Conversation::Heard::kPart;
@@ -32,24 +30,13 @@ inline Conversation::Heard hear_http(std::string_view answer, std::string_view& 
                                                         : Conversation::Heard::kWrong;
 }
 
-// Checks that the RESP response is complete and is a string or null. Sets `body` to the bytes after
-// the first line: for a bulk string, the content and the trailing CRLF.
-inline Conversation::Heard hear_resp(std::string_view answer, std::string_view& body) {
-  if (resp_size(answer) == 0) {
-    return Conversation::Heard::kPart;
-  }
-  body = answer.substr(answer.find('\n') + 1);
-  return answer.find_first_of("$+_") == 0 ? Conversation::Heard::kWhole
-                                          : Conversation::Heard::kWrong;
-}
-
 // A read/write workload that detects stale reads. Writes are numbered, and each value starts with
 // the number of its write. A read that returns the value of write A is stale if some write B of
 // that key started after A was acknowledged, and B was acknowledged before the read was sent.
 class CacheLoad final : public Conversation {
  public:
-  CacheLoad(Speech speech, size_t keys)
-      : speech_(speech), zipf_(keys), replaced_(keys), acknowledged_(1), asked_(kCacheClients) {}
+  explicit CacheLoad(size_t keys)
+      : zipf_(keys), replaced_(keys), acknowledged_(1), asked_(kCacheClients) {}
 
   // Starts another run with this share of reads. It resets the latencies, but keeps the history of
   // the writes, which the check for stale reads needs.
@@ -84,30 +71,22 @@ class CacheLoad final : public Conversation {
     question.begun = ++now_;
     question.replaced = replaced_[question.key];
     question.sent = Time::now();
-    // The HTTP and RESP workloads must use different keys. Both store write numbers that start at
-    // 1, so a workload would mistake the other workload's values for its own.
-    const std::string key =
-        (speech_ == Speech::kResp ? "resp-" : "key-") + std::to_string(question.key);
+    const std::string key = "key-" + std::to_string(question.key);
     if (question.reads) {
-      request_ = speech_ == Speech::kResp
-                     ? "*3\r\n" + bulk("CACHE.GET") + bulk("default") + bulk(key)
-                     : http_request("GET", "/v1/caches/default/" + key);
+      request_ = http_request("GET", "/v1/caches/default/" + key);
       return request_;
     }
     question.write = acknowledged_.size();
     acknowledged_.push_back(0);
     std::string value = std::to_string(question.write) + " ";
     value.resize(kPaddingBytes, '.');
-    request_ = speech_ == Speech::kResp
-                   ? "*4\r\n" + bulk("CACHE.PUT") + bulk("default") + bulk(key) + bulk(value)
-                   : http_request("PUT", "/v1/caches/default/" + key, value);
+    request_ = http_request("PUT", "/v1/caches/default/" + key, value);
     return request_;
   }
 
   Heard hear(size_t client, std::string_view answer) override {
     std::string_view body;
-    const Heard heard =
-        speech_ == Speech::kResp ? hear_resp(answer, body) : hear_http(answer, body);
+    const Heard heard = hear_http(answer, body);
     if (heard != Heard::kWhole) {
       return heard;
     }
@@ -145,7 +124,6 @@ class CacheLoad final : public Conversation {
     Time::time_point sent = {};
   };
 
-  const Speech speech_;
   uint64_t reads_percent_ = 0;
   Zipf zipf_;
   Prng prng_{7};

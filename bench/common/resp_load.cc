@@ -71,9 +71,8 @@ struct Turn {
   double cpu_seconds = 0;
 };
 
-Turn take_turn(const Arguments& arguments, const Side& side, uint64_t turns) {
-  const uint64_t operations = std::min(side.requests_max / side.pipeline / turns,
-                                       arguments.smallest ? side.clients : UINT64_MAX);
+Turn take_turn(const Arguments& arguments, const Side& side) {
+  const uint64_t operations = arguments.smallest ? side.clients : UINT64_MAX;
   const uint16_t port = side.store->leader();
   const double before = side.store->cpu_seconds();
   Ran ran = run_closed_loop({port}, side.clients, {operations, arguments.quick ? 0.25 : 0.7},
@@ -94,6 +93,22 @@ Measured median_of(std::vector<Turn> turns, const Side& side) {
           side.check(requests)};
 }
 
+// Returns a check that sends the command `words` with the same sequence of numbers that the
+// workload used, and expects `response` each time.
+Check read_back(uint16_t port, Words words, std::string response, uint64_t numbers) {
+  return [=](uint64_t requests) {
+    const uint64_t count = std::min({requests, numbers, kReadBackMax});
+    uint64_t number = 0;
+    const auto command = [&](uint64_t) {
+      Words numbered = words;
+      write_digits(number, &numbered.back()[numbered.back().find(kNumber)]);
+      number = number_after(number, numbers);
+      return numbered;
+    };
+    return Proof("values read back", RedisClient(port).ask_many(count, command, response), count);
+  };
+}
+
 }  // namespace
 
 std::vector<Measured> by_turns(const Arguments& arguments, std::vector<Side> sides) {
@@ -106,7 +121,7 @@ std::vector<Measured> by_turns(const Arguments& arguments, std::vector<Side> sid
       for (size_t other = 0; other < sides.size() && !arguments.quick; ++other) {
         sides[other].store->wait_until_idle();
       }
-      turns[at].push_back(take_turn(arguments, sides[at], rounds));
+      turns[at].push_back(take_turn(arguments, sides[at]));
     }
   }
   std::vector<Measured> measured;
@@ -147,12 +162,8 @@ std::string digits_of(uint64_t number) {
 
 Side side_of(const Store& store, const Workload& workload) {
   RedisClient(store.leader()).ask({"FLUSHALL"});
-  return {&store,
-          std::make_unique<Commands>(workload),
-          workload.prepare(store.leader()),
-          workload.clients,
-          workload.pipeline,
-          workload.requests_max};
+  return {&store, std::make_unique<Commands>(workload), workload.prepare(store.leader()),
+          workload.clients, workload.pipeline};
 }
 
 std::vector<Measured> beside_redis(const Arguments& arguments, const Store& ours,
@@ -163,20 +174,6 @@ std::vector<Measured> beside_redis(const Arguments& arguments, const Store& ours
     sides.push_back(side_of(*redis, workload));
   }
   return by_turns(arguments, std::move(sides));
-}
-
-Check read_back(uint16_t port, Words words, std::string response, uint64_t numbers) {
-  return [=](uint64_t requests) {
-    const uint64_t count = std::min({requests, numbers, kReadBackMax});
-    uint64_t number = 0;
-    const auto command = [&](uint64_t) {
-      Words numbered = words;
-      write_digits(number, &numbered.back()[numbered.back().find(kNumber)]);
-      number = number_after(number, numbers);
-      return numbered;
-    };
-    return Proof("values read back", RedisClient(port).ask_many(count, command, response), count);
-  };
 }
 
 Workload set_workload() {

@@ -28,7 +28,6 @@ struct Side {
   Check check;
   uint32_t clients = 50;
   uint32_t pipeline = 1;  // number of pipelined requests that one Conversation::next() returns
-  uint64_t requests_max = UINT64_MAX;
 };
 
 struct Measured {
@@ -50,7 +49,6 @@ void add_ratio(Report& report, Row row, const std::vector<Measured>& measured);
 // A placeholder in the arguments of a command, as in "key:" + kNumber. In each request, every
 // placeholder is replaced with the next 12-digit number of the workload.
 inline const std::string kNumber = "############";
-inline constexpr uint64_t kAllNumbers = 1'000'000'000'000;
 
 [[nodiscard]] std::string digits_of(uint64_t number);
 
@@ -62,8 +60,7 @@ struct Workload {
   std::function<Check(uint16_t port)> prepare;
   // How many distinct numbers replace the placeholder kNumber in `words`; this must be a power of
   // ten. Each number is used once, in scrambled order, before any is repeated.
-  uint64_t numbers = kAllNumbers;
-  uint64_t requests_max = UINT64_MAX;
+  uint64_t numbers = 1;
   uint32_t clients = 50;
   uint32_t pipeline = 1;
 };
@@ -74,10 +71,6 @@ struct Workload {
 // that order.
 [[nodiscard]] std::vector<Measured> beside_redis(const Arguments& arguments, const Store& ours,
                                                  const Store* redis, const Workload& workload);
-// Returns a check that reads back what a workload wrote. The check sends the command `words`
-// repeatedly, replacing kNumber with the same sequence of numbers that the workload used, and
-// expects `response` each time.
-[[nodiscard]] Check read_back(uint16_t port, Words words, std::string response, uint64_t numbers);
 // Returns a workload of SETs with 100-byte values over 100,000 keys.
 [[nodiscard]] Workload set_workload();
 

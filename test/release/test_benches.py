@@ -24,10 +24,10 @@ import results  # noqa: E402
 
 # These peers start slowly. If Redis or etcd is not installed, a row still loads our server.
 NOT_RUN = {"queue_rabbitmq_x", "queue_nats_x"}
-# A fake server that gives a configured response to LPUSH, and stores nothing.
+# A fake server that gives a configured response to SET, and stores nothing.
 FALSE_REDIS = """#!{python}
 import socketserver, sys
-RESPONSES = {{b"LPUSH": {response!r}, b"LLEN": b":0", b"GET": b"$100\\r\\n" + b"x" * 100}}
+RESPONSES = {{b"SET": {response!r}, b"GET": b"$-1"}}
 class Client(socketserver.StreamRequestHandler):
     def handle(self):
         while line := self.rfile.readline():
@@ -41,10 +41,8 @@ if "--port" in sys.argv:
 
 
 def run_smallest(directory, name, *options, path=os.environ["PATH"]):
-    command = ([sys.executable, BENCH / "tasks/python_tasks.py"] if name == "python"
-               else [BINARY, "bench", name])
     return subprocess.run(
-        ["setpriv", "--pdeathsig", "KILL", *command, "--smallest", "--json",
+        ["setpriv", "--pdeathsig", "KILL", BINARY, "bench", name, "--smallest", "--json",
          f"{directory}/{name}.json", "--dir", directory, *options],
         env={**os.environ, "PATH": path}, capture_output=True, text=True, check=False)
 
@@ -53,9 +51,9 @@ def test_each_row_works_in_its_smallest_size(directory):
     """The benches mostly wait for elections, so several run at once."""
     usage = subprocess.check_output([BINARY, "bench", "--help"], text=True)
     names = re.findall(r"^  ([a-z]+)  ", usage, re.M)
-    assert {"core", "redis", "redundancy"} < set(names)
+    assert {"core", "kv", "redundancy"} < set(names)
     with concurrent.futures.ThreadPoolExecutor(5) as pool:
-        ended = list(pool.map(lambda name: run_smallest(directory, name), [*names, "python"]))
+        ended = list(pool.map(lambda name: run_smallest(directory, name), names))
     failed = [done.stdout + done.stderr for done in ended if done.returncode != 0]
     assert not failed, "\n".join(failed)
     for name in names:
@@ -65,16 +63,16 @@ def test_each_row_works_in_its_smallest_size(directory):
 
 
 @pytest.mark.parametrize("response, complaint", [
-    (b"-ERR no room", "LPUSH got an unexpected response: -ERR no room"),
-    (b":1", "0 elements in the list, but 50 were expected")], ids=["error", "nothing_stored"])
+    (b"-ERR no room", "SET got an unexpected response: -ERR no room"),
+    (b"+OK", "0 values read back, but 50 were expected")], ids=["error", "nothing_stored"])
 def test_a_row_that_measures_nothing_fails_the_run(directory, response, complaint):
     server = pathlib.Path(directory, "redis-server")
     server.write_text(FALSE_REDIS.format(python=sys.executable, response=response))
     server.chmod(0o755)
-    done = run_smallest(directory, "redis", "--only", "lpush",
+    done = run_smallest(directory, "kv", "--only", "set50_1",
                         path=directory + os.pathsep + os.environ["PATH"])
     assert done.returncode == 1 and complaint in done.stderr, done.stdout + done.stderr
-    assert "\nlpush" not in done.stdout and not pathlib.Path(directory, "redis.json").exists()
+    assert "\nset50_1" not in done.stdout and not pathlib.Path(directory, "kv.json").exists()
 
 
 def test_the_figures_of_the_readme_are_those_of_the_results():
