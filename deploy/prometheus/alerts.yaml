@@ -25,7 +25,7 @@ groups:
           summary: "A group has had no leader for 15 seconds, so its keys cannot be read or written"
           action: "Run quorate cluster status. Check that a majority of the nodes is up, and that they can reach each other."
       - alert: QuorateGroupsExposed
-        expr: max by (zone, host) (quorate_groups_exposed) > 0
+        expr: max by (zone, host) (quorate_groups_at_risk) > 0
         for: 15m
         labels: {severity: warning}
         annotations:
@@ -175,7 +175,7 @@ groups:
           summary: "A follower of a group led by {{ $labels.instance }} is far behind"
           action: "Until it catches up, the loss of another node may stop writes. quorate cluster status shows the follower."
       - alert: QuorateDamage
-        expr: increase(quorate_node_holes_found_total[1h]) > 0
+        expr: increase(quorate_node_corrupt_entries_total[1h]) > 0
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} found missing or corrupt log entries on its disk"
@@ -187,7 +187,7 @@ groups:
           summary: "{{ $labels.instance }} had acknowledged writes that the cluster has lost"
           action: "A node was started from an old copy of its data directory. Restore the missing data from a backup. Next time, start the node with an empty directory."
       - alert: QuorateDamageAtStart
-        expr: quorate_node_start_damages > 0
+        expr: quorate_node_startup_corruptions > 0
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} found corruption in its log or its snapshots at startup"
@@ -283,7 +283,7 @@ groups:
           summary: "The archive {{ $labels.archive }} got a gap during the last day"
           action: "The archiver has started a new base backup. quorate backup verify shows which moments can still be restored."
       - alert: QuorateStatesUnequal
-        expr: increase(quorate_node_states_unequal_total[1h]) > 0
+        expr: increase(quorate_node_checksum_mismatches_total[1h]) > 0
         labels: {severity: critical}
         annotations:
           summary: "The state of a replica on {{ $labels.instance }} has changed without a write"

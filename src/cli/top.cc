@@ -71,7 +71,7 @@ constexpr Column kColumns[] = {
     {"reads/s", "reads_per_second",
      [](const Node& n) {
        return rate(n, "quorate_node_reads_local_total") +
-              rate(n, "quorate_node_reads_by_round_total");
+              rate(n, "quorate_node_reads_quorum_total");
      }},
     {"http/s", "http_per_second",
      [](const Node& n) { return rate(n, "quorate_http_requests_total"); }},

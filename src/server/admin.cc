@@ -728,13 +728,13 @@ void collect_net(const os::Net::Counters& net, Metrics& metrics) {
   set_counter(metrics, "quorate_net_dropped_total",
               "Messages to other nodes dropped for lack of a link or buffer space.",
               net.dropped_no_link + net.dropped_full + net.dropped_size);
-  set_counter(metrics, "quorate_net_damaged_total",
+  set_counter(metrics, "quorate_net_corrupt_frames_total",
               "Links closed because of corrupted or oversized frames.",
               net.corrupt + net.oversized);
   set_counter(metrics, "quorate_net_refused_total",
               "Links refused because of a wrong cluster id or certificate.",
               net.refused_hello + net.refused_tls);
-  set_counter(metrics, "quorate_net_twins_refused_total",
+  set_counter(metrics, "quorate_net_duplicate_ids_refused_total",
               "Connections between nodes refused because two processes use the same node number.",
               net.refused_twins);
 }
@@ -748,7 +748,7 @@ void NodeAdmin::collect() {
     metrics.gauge("quorate_tls_certificate_days", "Days until the certificate in use expires.")
         .set(days_until(*certificate_end_, parts_.clock.wall()));
   }
-  set_counter(metrics, "quorate_node_turns_total", "Iterations of the node's event loop.",
+  set_counter(metrics, "quorate_node_loop_iterations_total", "Iterations of the node's event loop.",
               node.turns);
   set_counter(metrics, "quorate_node_proposals_total", "Commands proposed here.", node.proposals);
   set_counter(metrics, "quorate_node_commands_applied_total", "Commands applied.",
@@ -757,7 +757,7 @@ void NodeAdmin::collect() {
               node.entries_applied);
   set_counter(metrics, "quorate_node_reads_local_total", "Reads served without asking a quorum.",
               node.reads_local);
-  set_counter(metrics, "quorate_node_reads_by_round_total",
+  set_counter(metrics, "quorate_node_reads_quorum_total",
               "Reads that needed a round trip to a quorum.", node.reads_by_round);
   set_counter(metrics, "quorate_node_forwarded_total", "Requests forwarded to another node.",
               node.forwarded);
@@ -812,13 +812,13 @@ void NodeAdmin::collect() {
 void NodeAdmin::collect_damage() {
   Metrics& metrics = parts_.metrics;
   const node::Counters& node = parts_.node.counters();
-  set_counter(metrics, "quorate_node_holes_found_total", "Damaged log entries that were found.",
+  set_counter(metrics, "quorate_node_corrupt_entries_total", "Damaged log entries that were found.",
               node.holes_found);
   set_counter(metrics, "quorate_node_replicas_diverged_total",
               "Replicas replaced because their leader lacked writes that were acknowledged.",
               node.replicas_diverged);
   set_counter(
-      metrics, "quorate_node_states_unequal_total",
+      metrics, "quorate_node_checksum_mismatches_total",
       "Replicas whose state checksum has diverged from the leader's after matching it earlier.",
       node.states_unequal);
   for (const auto& [work, kind] : parts_.node.retries().kinds) {
@@ -827,7 +827,7 @@ void NodeAdmin::collect_damage() {
                                        {{"work", std::string(work)}});
     counter.add(kind.count - counter.value());
   }
-  metrics.gauge("quorate_node_start_damages", "Damaged regions on disk found at startup.")
+  metrics.gauge("quorate_node_startup_corruptions", "Damaged regions on disk found at startup.")
       .set(static_cast<int64_t>(node.start_damages));
 }
 
@@ -911,7 +911,7 @@ const Metrics& NodeAdmin::metrics() {
   parts_.backups.collect(shown_);
   for (const Hazard& hazard : find_hazards(status())) {
     shown_
-        .gauge("quorate_groups_exposed", "Groups that would stop if this zone or host failed.",
+        .gauge("quorate_groups_at_risk", "Groups that would stop if this zone or host failed.",
                {{"zone", hazard.zone}, {"host", hazard.host}})
         .set(static_cast<int64_t>(hazard.groups.size()));
   }

@@ -42,17 +42,17 @@ class Sums final : public verb::QuietSink {
 };
 
 void collect_long_work(const node::Counters& node, Metrics& metrics) {
-  set_counter(metrics, "quorate_node_trials_total",
+  set_counter(metrics, "quorate_node_speculations_total",
               "Batches with scripts that this node executed speculatively.", node.speculations);
-  set_counter(metrics, "quorate_node_trial_micros_total",
+  set_counter(metrics, "quorate_node_speculation_micros_total",
               "Time that groups were blocked by speculative execution.", node.speculation_micros);
-  set_counter(metrics, "quorate_node_trials_stopped_total",
+  set_counter(metrics, "quorate_node_speculations_stopped_total",
               "Scripts stopped by their time limit, a client or a change of leader.",
               node.speculations_stopped);
-  set_counter(metrics, "quorate_node_pauses_total",
+  set_counter(metrics, "quorate_node_yields_total",
               "Times that a long command or a speculative execution yielded to other groups.",
               node.pauses);
-  set_counter(metrics, "quorate_node_repeated_total",
+  set_counter(metrics, "quorate_node_forward_retries_total",
               "Forwarded commands that were retried with deduplication after a failure.",
               node.repeated);
 }

@@ -482,7 +482,7 @@ def test_ends_may_be_as_far_away_as_they_were(source, directory, tmp_path):
     assert kept == {"lasts": ("1", True)}
     with Cluster(f"{directory}/shifted", count=1) as target:
         target.start()
-        done = run(target, "restore", str(archive), "--at", at, "--shift-ends", "--json")
+        done = run(target, "restore", str(archive), "--at", at, "--shift-ttls", "--json")
         assert done.returncode == 0, done.stderr
         assert json.loads(done.stdout)["stored"] == 2
 

@@ -477,7 +477,7 @@ def test_the_latest_possible_expiry_of_a_field_is_not_shifted(directory, tmp_pat
         client.pipeline().hset("h", "f", 1).hpexpireat("h", latest, "f").execute()
         assert run(cluster, "backup", path).returncode == 0
         client.flushall()
-        assert run(cluster, "restore", path, "--shift-ends").returncode == 0
+        assert run(cluster, "restore", path, "--shift-ttls").returncode == 0
         assert client.hpexpiretime("h", "f") == [latest]
 
 

@@ -221,7 +221,7 @@ def test_only_the_leader_runs_the_commands_of_a_reader(directory, tmp_path, keep
         reader = redis.Redis(port=node.resp, password=token_of(node, "other", "--grant", "reader"))
         assert reader.execute_command(command)[-1] in (b"2", [2])
         metrics = node.client(30).get("/metrics", headers={"Authorization": f"Bearer {ROOT}"})
-        assert "\nquorate_node_trials_total 1\n" in metrics.body.decode()
+        assert "\nquorate_node_speculations_total 1\n" in metrics.body.decode()
         keep(cluster)
 
 
@@ -234,7 +234,7 @@ def test_a_read_does_not_wait_for_all_slow_reads_of_other_clients(directory, kee
         client.zadd("z", {f"member-{number}": number for number in range(20_000)})
 
         def slow_reads():
-            return int(re.search(r"^quorate_node_trials_total (\d+)", metrics_of(node), re.M)[1])
+            return int(re.search(r"\nquorate_node_speculations_total (\d+)", metrics_of(node))[1])
 
         with contextlib.ExitStack() as stack:
             stack.enter_context(sent(node, b'EVAL_RO "while true do end" 0\r\n'))

@@ -207,8 +207,7 @@ def test_damage_that_a_start_finds_is_told_and_repaired(cluster):
     node.start()
     cluster.wait_healthy()
     assert node.status()["start_damages"] == 1
-    assert re.search(r"^quorate_node_start_damages 1$", node.client().get("/metrics").body.decode(),
-                     re.M)
+    assert b"\nquorate_node_startup_corruptions 1\n" in node.client().get("/metrics").body
     assert " recovery note=" in node.log_text()
 
 

@@ -71,11 +71,11 @@ def test_a_zone_with_a_majority_is_named_until_a_third_zone_comes(directory):
         node = cluster.start().nodes[3]
         wait_for_line(cluster, node,
                       "WARNING: If zone a fails, groups 0,1,2,3,4 will have no majority.")
-        assert 'quorate_groups_exposed{zone="a",host=""} 5' in metrics(node)
+        assert 'quorate_groups_at_risk{zone="a",host=""} 5' in metrics(node)
         cluster.join(4)
         wait_for_status(cluster, lambda status: not status["warnings"] and all(
             len(each) == 3 and {3, 4} < set(each) for each in voters(status)))
-        cluster.wait(lambda: "it is exposed" if "quorate_groups_exposed" in metrics(node) else "")
+        cluster.wait(lambda: "it is exposed" if "quorate_groups_at_risk" in metrics(node) else "")
 
 
 def test_leaders_move_to_the_first_preferred_zone_that_is_alive(directory):

@@ -345,7 +345,7 @@ COMPLETIONS = [
     (["config", "c"], "check"), (["certs", ""], "node client show"), (["audit", ""], "verify"),
     (["server", "--resp-l"], "--resp-listen"), (["config", "check", "--http-l"], "--http-listen"),
     (["dev", "--p"], "--port-offset"), (["top", "--c"], "--count"),
-    (["restore", "--shift"], "--shift-ends"), (["restore", "a.qb", "--a"], "--at"),
+    (["restore", "--shift"], "--shift-ttls"), (["restore", "a.qb", "--a"], "--at"),
     pytest.param(["bench", "e"], "embedded", marks=pytest.mark.soak),
     (["completion", ""], "bash zsh"), (["help", "ke"], "keyspace"),
     (["help", "kv", "wat"], "watch"), (["kv", "get", "k"], "")]

@@ -59,7 +59,8 @@ def count_unequal(node):
     client = node.client(30)
     metrics = client.get("/metrics").body.decode()
     client.close()
-    return int(re.search(r"\nquorate_node_states_unequal_total (\d+)", metrics)[1])
+    names = "checksum_mismatches|states_unequal"  # 0.1.0 exports the second
+    return int(re.search(rf"\nquorate_node_(?:{names})_total (\d+)", metrics)[1])
 
 
 def in_random_context(words):

@@ -252,7 +252,7 @@ constexpr Flag kRestoreFlags[] = {
     {"--at", "TIME|REVISION", "restore an archive to this point in time (default: the latest)"},
     {"--keyspace", "NAME", "restore only this keyspace"},
     {"--prefix", "PREFIX", "restore only missing keys with this prefix"},
-    {"--shift-ends", "", "restore keys and messages with the TTL they had left at backup time"},
+    {"--shift-ttls", "", "restore keys and messages with the TTL they had left at backup time"},
     {"--no-queues", "", "leave out the queues"},
     {"--force", "", "restore into a non-empty cluster, overwriting its values"}};
 

@@ -162,7 +162,7 @@ class RemainderExpirer final : public Peer {
 // incomplete.
 class AtomicWriter final : public KeySink {
  public:
-  // `shift_millis` is added to all expiry times. With --shift-ends it is the age of the backup, so
+  // `shift_millis` is added to all expiry times. With --shift-ttls it is the age of the backup, so
   // that each key gets the TTL that it had left then.
   AtomicWriter(Peer& target, bool keeps_existing, int64_t shift_millis, Progress& progress)
       : target_(target),

@@ -304,7 +304,7 @@ std::string why_copied(const FileHeader& backup, const CopyOptions& options) {
            " and cluster.partitions = " + std::to_string(backup.partitions) +
            ", unlike this cluster";
   }
-  return options.shifts_ends  ? "--shift-ends was given"
+  return options.shifts_ends  ? "--shift-ttls was given"
          : options.has_queues ? ""
                               : "--no-queues was given";
 }
@@ -404,7 +404,7 @@ std::string summary_of(const Plan& plan, const Restored& restored) {
     text += count == 0 ? "" : ", " + std::to_string(count) + what;
   };
   add(restored.kept, " kept with the current value");
-  add(restored.expired, " expired since the backup (see --shift-ends)");
+  add(restored.expired, " expired since the backup (see --shift-ttls)");
   add(restored.queues.size(), restored.queues.size() == 1 ? " queue" : " queues");
   add(restored.jobs, restored.jobs == 1 ? " stream job" : " stream jobs");
   text += ", as of " + time_text(plan.as_of_ms()) + "\n";
@@ -420,7 +420,7 @@ Exit restore(Session& session) {
   CopyOptions options{.keyspace = arguments.value("--keyspace"),
                       .prefix = arguments.value("--prefix"),
                       .keeps_existing = arguments.has("--prefix") && !arguments.has("--force"),
-                      .shifts_ends = arguments.has("--shift-ends"),
+                      .shifts_ends = arguments.has("--shift-ttls"),
                       .has_queues = !arguments.has("--no-queues")};
   const std::string keyspace = options.keyspace.value_or(std::string(kv::kDefaultKeyspace));
   if (options.prefix.has_value()) {
