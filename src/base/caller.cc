@@ -115,7 +115,10 @@ bool Caller::administers() const {
 }
 
 uint32_t user_hash_of(std::string_view name) {
-  return name.empty() ? 0 : static_cast<uint32_t>(hash64(name)) | 1;
+  if (name.empty()) {
+    return 0;
+  }
+  return static_cast<uint32_t>(hash64(name)) | 1;
 }
 
 }  // namespace quorate

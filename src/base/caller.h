@@ -90,7 +90,10 @@ using CallerRef = std::shared_ptr<const Caller>;
 // there is no user.
 [[nodiscard]] uint32_t user_hash_of(std::string_view name);
 [[nodiscard]] inline uint32_t user_hash_of(const Caller* caller) {
-  return caller == nullptr ? 0 : user_hash_of(caller->name());
+  if (caller == nullptr) {
+    return 0;
+  }
+  return user_hash_of(caller->name());
 }
 
 }  // namespace quorate

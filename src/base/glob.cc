@@ -36,7 +36,9 @@ uint8_t byte_at(std::string_view pattern, size_t at) { return static_cast<uint8_
 ByteSet read_class(std::string_view pattern, size_t& at) {
   ++at;
   const bool is_negated = at < pattern.size() && pattern[at] == '^';
-  at += is_negated ? 1 : 0;
+  if (is_negated) {
+    ++at;
+  }
   ByteSet accepted;
   while (at < pattern.size() && pattern[at] != ']') {
     if (pattern[at] == '\\' && at + 1 < pattern.size()) {
@@ -50,7 +52,9 @@ ByteSet read_class(std::string_view pattern, size_t& at) {
     }
     ++at;
   }
-  at += at < pattern.size() ? 1 : 0;
+  if (at < pattern.size()) {
+    ++at;
+  }
   if (is_negated) {
     accepted.invert();
   }
@@ -67,7 +71,9 @@ ByteSet read_element(std::string_view pattern, size_t& at) {
     accepted.invert();
     return accepted;
   }
-  at += pattern[at] == '\\' && at + 1 < pattern.size() ? 1 : 0;
+  if (pattern[at] == '\\' && at + 1 < pattern.size()) {
+    ++at;
+  }
   accepted.add(byte_at(pattern, at++));
   return accepted;
 }

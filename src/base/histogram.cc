@@ -35,12 +35,18 @@ Histogram Histogram::since(const Histogram& earlier) const {
 uint64_t Histogram::bucket_begin(size_t bucket) {
   const size_t row = bucket >> kSubBits;
   const uint64_t column = bucket & ((1u << kSubBits) - 1);
-  return row == 0 ? column : ((uint64_t{1} << kSubBits) + column) << (row - 1);
+  if (row == 0) {
+    return column;
+  }
+  return ((uint64_t{1} << kSubBits) + column) << (row - 1);
 }
 
 uint64_t Histogram::bucket_width(size_t bucket) {
   const size_t row = bucket >> kSubBits;
-  return row == 0 ? 1 : uint64_t{1} << (row - 1);
+  if (row == 0) {
+    return 1;
+  }
+  return uint64_t{1} << (row - 1);
 }
 
 uint64_t Histogram::quantile(uint32_t parts_per_million) const {

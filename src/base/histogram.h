@@ -10,6 +10,7 @@
 // Invariants: count() is the sum of the buckets; min() <= quantile(q) <= max() for every q.
 #pragma once
 
+#include <algorithm>
 #include <array>
 #include <bit>
 #include <cstddef>
@@ -34,8 +35,8 @@ class Histogram {
     buckets_[bucket_of(value)] += times;
     count_ += times;
     sum_ += value * times;
-    min_ = value < min_ ? value : min_;
-    max_ = value > max_ ? value : max_;
+    min_ = std::min(min_, value);
+    max_ = std::max(max_, value);
   }
   void merge(const Histogram& other);
   void clear() { *this = Histogram(); }

@@ -58,11 +58,17 @@ std::string seconds_of(uint64_t nanos) {
   std::string fraction = std::to_string(nanos % 1'000'000'000);
   fraction.insert(0, 9 - fraction.size(), '0');
   fraction.erase(fraction.find_last_not_of('0') + 1);
-  return fraction.empty() ? text : text + "." + fraction;
+  if (fraction.empty()) {
+    return text;
+  }
+  return text + "." + fraction;
 }
 
 std::string number_of(uint64_t value, Unit unit) {
-  return unit == Unit::kNanos ? seconds_of(value) : std::to_string(value);
+  if (unit == Unit::kNanos) {
+    return seconds_of(value);
+  }
+  return std::to_string(value);
 }
 
 void write_line(std::string_view name, std::string_view labels, std::string_view value,
@@ -146,7 +152,10 @@ void Metrics::write_histogram(std::string_view name, std::string_view labels, Un
   const int first = unit == Unit::kNanos ? 13 : Histogram::kSubBits;
   const int last = unit == Unit::kNanos ? 36 : 30;
   const std::string bucket = std::string(name) + "_bucket";
-  const std::string prefix = labels.empty() ? "" : std::string(labels) + ",";
+  std::string prefix;
+  if (!labels.empty()) {
+    prefix = std::string(labels) + ",";
+  }
   for (int bits = first; bits <= last; ++bits) {
     write_line(bucket, prefix + "le=\"" + number_of(uint64_t{1} << bits, unit) + "\"",
                std::to_string(histogram.count_below_power(bits)), out);

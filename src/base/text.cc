@@ -57,12 +57,18 @@ bool has_no_ascii(uint64_t word) { return (word & kHighBits) != 0; }
 size_t utf8_length(std::string_view bytes) {
   const auto at = [&bytes](size_t i) { return static_cast<unsigned char>(bytes[i]); };
   const unsigned char lead = at(0);
-  const size_t length = lead < 0x80   ? 1
-                        : lead < 0xc2 ? 0
-                        : lead < 0xe0 ? 2
-                        : lead < 0xf0 ? 3
-                        : lead < 0xf5 ? 4
-                                      : 0;
+  size_t length = 0;
+  if (lead < 0x80) {
+    length = 1;
+  } else if (lead < 0xc2) {
+    length = 0;
+  } else if (lead < 0xe0) {
+    length = 2;
+  } else if (lead < 0xf0) {
+    length = 3;
+  } else if (lead < 0xf5) {
+    length = 4;
+  }
   if (length == 0 || length > bytes.size()) {
     return 0;
   }
@@ -120,7 +126,11 @@ bool is_plain_text(std::string_view bytes) {
       const auto byte = static_cast<unsigned char>(bytes[at]);
       const bool is_short =
           (byte >= '\b' && byte <= '\r' && byte != '\v') || byte == '"' || byte == '\\';
-      longer += is_short ? 1 : byte < 0x20 ? 5 : 0;
+      if (is_short) {
+        ++longer;
+      } else if (byte < 0x20) {
+        longer += 5;
+      }
     }
   }
   return longer <= kFew + bytes.size() / 2 && is_utf8(bytes);
@@ -139,7 +149,10 @@ std::string base64_encode(std::string_view bytes) {
   std::string text;
   text.reserve((bytes.size() + 2) / 3 * 4);
   const auto at = [&bytes](size_t i) -> uint32_t {
-    return i < bytes.size() ? static_cast<unsigned char>(bytes[i]) : 0;
+    if (i >= bytes.size()) {
+      return 0;
+    }
+    return static_cast<unsigned char>(bytes[i]);
   };
   for (size_t i = 0; i < bytes.size(); i += 3) {
     const uint32_t three = at(i) << 16 | at(i + 1) << 8 | at(i + 2);
@@ -275,8 +288,12 @@ size_t end_of_json_string(std::string_view text, size_t at) {
 size_t count_json_fields(std::string_view text) {
   size_t colons = 0;
   for (size_t at = 0; at < text.size(); ++at) {
-    at = text[at] == '"' ? end_of_json_string(text, at) : at;
-    colons += text[at] == ':' ? 1 : 0;
+    if (text[at] == '"') {
+      at = end_of_json_string(text, at);
+    }
+    if (text[at] == ':') {
+      ++colons;
+    }
   }
   return colons;
 }

@@ -108,15 +108,21 @@ Result<json::array> grants_of(const Arguments& arguments) {
 std::string shown_grant(const json::object& grant) {
   std::string out;
   for (const json::value& right : get_list(grant, "rights")) {
-    out += (out.empty() ? "" : "+") +
-           (right.is_string() ? std::string(right.get_string()) : json::serialize(right));
+    if (!out.empty()) {
+      out += "+";
+    }
+    out += right.is_string() ? std::string(right.get_string()) : json::serialize(right);
   }
   const std::string service = get_bytes(grant, "service");
   const std::string scope = get_bytes(grant, "scope");
   const std::string prefix = get_bytes(grant, "prefix");
   out += " of " + (service.empty() ? "all" : service);
-  out += scope.empty() ? "" : " in " + scope;
-  out += prefix.empty() ? "" : " under '" + prefix + "'";
+  if (!scope.empty()) {
+    out += " in " + scope;
+  }
+  if (!prefix.empty()) {
+    out += " under '" + prefix + "'";
+  }
   for (const json::value& category : get_list(grant, "deny")) {
     out += ", denied: " + json::serialize(category);
   }
@@ -242,8 +248,11 @@ Exit show_self(Session& session) {
     return finish(session, answer, "");
   }
   const std::string name = get_bytes(object_of(answer), "name");
-  session.print(name.empty() ? "this cluster does not control access: everyone has all rights\n"
-                             : name + "\n");
+  if (name.empty()) {
+    session.print("this cluster does not control access: everyone has all rights\n");
+  } else {
+    session.print(name + "\n");
+  }
   return Exit::kDone;
 }
 
@@ -270,7 +279,10 @@ Result<meta::Grant> parse_grant(std::string_view text, const std::string& scope)
   const std::string_view role = text.substr(0, colon);
   const Result<uint8_t> granted = rights_of(role);
   RETURN_IF_ERROR(granted);
-  std::string_view rest = colon == std::string_view::npos ? "" : text.substr(colon + 1);
+  std::string_view rest = "";
+  if (colon != std::string_view::npos) {
+    rest = text.substr(colon + 1);
+  }
   const Result<std::string> service = service_of(role, rest);
   RETURN_IF_ERROR(service);
   if (const size_t second = rest.find(':'); second != std::string_view::npos) {

@@ -51,7 +51,10 @@ Status set_flag(const Flag& flag, std::string_view value, Arguments& arguments) 
 
 std::optional<std::string> Arguments::value(std::string_view flag) const {
   const auto at = flags.find(flag);
-  return at == flags.end() ? std::nullopt : std::optional<std::string>(at->second);
+  if (at == flags.end()) {
+    return std::nullopt;
+  }
+  return at->second;
 }
 
 Result<Arguments> parse_arguments(const std::vector<std::string>& words, std::span<const Flag> own,
@@ -72,11 +75,18 @@ Result<Arguments> parse_arguments(const std::vector<std::string>& words, std::sp
       continue;
     }
     const size_t equals = word.find('=');
-    const std::string name = word == "-h"   ? "--help"
-                             : word == "-f" ? "--file"
-                                            : word.substr(0, equals);
+    std::string name;
+    if (word == "-h") {
+      name = "--help";
+    } else if (word == "-f") {
+      name = "--file";
+    } else {
+      name = word.substr(0, equals);
+    }
     const Flag* flag = find(name, own);
-    flag = flag != nullptr ? flag : find(name, common);
+    if (flag == nullptr) {
+      flag = find(name, common);
+    }
     if (flag == nullptr) {
       return unknown(name, own, common);
     }

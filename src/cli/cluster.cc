@@ -27,9 +27,18 @@ std::string text_at(const json::object& object, std::string_view name) {
     return "-";
   }
   if (value->is_string()) {
-    return value->get_string().empty() ? "-" : std::string(value->get_string());
+    if (value->get_string().empty()) {
+      return "-";
+    }
+    return std::string(value->get_string());
   }
-  return value->is_bool() ? (value->get_bool() ? "yes" : "no") : json::serialize(*value);
+  if (!value->is_bool()) {
+    return json::serialize(*value);
+  }
+  if (value->get_bool()) {
+    return "yes";
+  }
+  return "no";
 }
 
 std::vector<json::object> objects_at(const json::object& object, std::string_view name) {
@@ -43,13 +52,19 @@ std::vector<json::object> objects_at(const json::object& object, std::string_vie
 }
 
 std::string plain_text(const json::value& value) {
-  return value.is_string() ? std::string(value.get_string()) : json::serialize(value);
+  if (value.is_string()) {
+    return std::string(value.get_string());
+  }
+  return json::serialize(value);
 }
 
 std::string numbers_at(const json::object& object, std::string_view name) {
   std::string text;
   for (const json::value& each : get_list(object, name)) {
-    text += (text.empty() ? "" : ",") + json::serialize(each);
+    if (!text.empty()) {
+      text += ",";
+    }
+    text += json::serialize(each);
   }
   return text.empty() ? "-" : text;
 }
@@ -80,7 +95,9 @@ std::string summary(const json::object& status) {
     }
   }
   for (const json::object& group : groups) {
-    led += get_number(group, "leader") != 0 ? 1 : 0;
+    if (get_number(group, "leader") != 0) {
+      ++led;
+    }
     if (get_number(group, "id") != 0) {
       fewest = std::min<uint64_t>(fewest, get_list(group, "voters").size());
     }
@@ -122,9 +139,10 @@ std::string summary(const json::object& status) {
 
 std::string round_trip_of(const json::object& node) {
   const uint64_t tenths = (get_number(node, "round_trip_us") + 50) / 100;
-  return !node.contains("round_trip_us") || text_at(node, "alive") == "no"
-             ? "-"
-             : std::to_string(tenths / 10) + "." + std::to_string(tenths % 10) + " ms";
+  if (!node.contains("round_trip_us") || text_at(node, "alive") == "no") {
+    return "-";
+  }
+  return std::to_string(tenths / 10) + "." + std::to_string(tenths % 10) + " ms";
 }
 
 std::string upgrade_note(const json::object& status) {
@@ -147,7 +165,9 @@ std::string layout_notes(const json::object& status) {
   for (const json::value& zone : get_list(status, "leader_zones")) {
     text += (text.empty() ? "leaders prefer " : ", then ") + plain_text(zone);
   }
-  text += text.empty() ? "" : "\n";
+  if (!text.empty()) {
+    text += "\n";
+  }
   for (const json::value& warning : get_list(status, "warnings")) {
     text += "WARNING: " + plain_text(warning) + "\n";
   }

@@ -15,7 +15,11 @@ constexpr std::string_view kUsage =
 std::string shell_quoted(std::string_view text) {
   std::string out = "'";
   for (const char c : text) {
-    out += c == '\'' ? std::string("'\\''") : std::string(1, c);
+    if (c == '\'') {
+      out += "'\\''";
+    } else {
+      out += c;
+    }
   }
   return out + "'";
 }
@@ -35,7 +39,10 @@ Items words_of(const CompletionWord& word) {
 using Show = std::string (*)(const Items& items);
 
 std::string branch(const std::string& pattern, const std::string& shown) {
-  return shown.empty() ? "" : "      " + pattern + ") " + shown + " ;;\n";
+  if (shown.empty()) {
+    return "";
+  }
+  return "      " + pattern + ") " + shown + " ;;\n";
 }
 
 std::string word_branches(std::span<const CompletionWord> words, Show show) {
@@ -75,7 +82,10 @@ std::string bash_words(const Items& items) {
   for (const CompletionItem& item : items) {
     names.append(names.empty() ? "" : " ").append(item.name);
   }
-  return names.empty() ? "" : "words=" + shell_quoted(names);
+  if (names.empty()) {
+    return "";
+  }
+  return "words=" + shell_quoted(names);
 }
 
 std::string bash_script(std::span<const CompletionWord> words) {
@@ -112,10 +122,15 @@ std::string bash_script(std::span<const CompletionWord> words) {
 std::string zsh_items(const Items& items) {
   std::string list;
   for (const CompletionItem& item : items) {
-    list.append(list.empty() ? "" : " ");
+    if (!list.empty()) {
+      list.append(" ");
+    }
     list.append(shell_quoted(item.name + (item.summary.empty() ? "" : ":" + item.summary)));
   }
-  return list.empty() ? "" : "items=(" + list + ")";
+  if (list.empty()) {
+    return "";
+  }
+  return "items=(" + list + ")";
 }
 
 std::string zsh_script(std::span<const CompletionWord> words) {
@@ -159,7 +174,10 @@ std::vector<CompletionItem> completion_flags(std::span<const Flag> own) {
 }
 
 std::string completion_script(Shell shell, std::span<const CompletionWord> words) {
-  return shell == Shell::kBash ? bash_script(words) : zsh_script(words);
+  if (shell == Shell::kBash) {
+    return bash_script(words);
+  }
+  return zsh_script(words);
 }
 
 Exit completion_main(std::span<const CompletionWord> words,

@@ -51,7 +51,10 @@ Result<std::string> read_file(const std::string& path) {
 
 Status check_readable(const std::string& path) {
   errno = is_directory(path) ? EISDIR : 0;
-  return errno == 0 && ::access(path.c_str(), R_OK) == 0 ? Status::success() : read_error(path);
+  if (errno != 0 || ::access(path.c_str(), R_OK) != 0) {
+    return read_error(path);
+  }
+  return Status::success();
 }
 
 Result<Lines> Lines::open(const std::string& path) {
@@ -69,7 +72,10 @@ Result<bool> Lines::next(std::string& line) {
   const ssize_t length = ::getline(&text, &room, file);
   const std::unique_ptr<char, decltype(&std::free)> owned(text, &std::free);
   if (length < 0) {
-    return std::ferror(file) != 0 ? Result<bool>(read_error(path_)) : Result<bool>(false);
+    if (std::ferror(file) != 0) {
+      return read_error(path_);
+    }
+    return false;
   }
   line.assign(text, static_cast<size_t>(length));
   if (line.ends_with('\n')) {
@@ -87,8 +93,10 @@ Result<File> create_file(const std::string& path) {
 }
 
 Status write_file(std::FILE* file, std::string_view bytes, const std::string& path) {
-  return std::fwrite(bytes.data(), 1, bytes.size(), file) == bytes.size() ? Status::success()
-                                                                          : write_error(path);
+  if (std::fwrite(bytes.data(), 1, bytes.size(), file) != bytes.size()) {
+    return write_error(path);
+  }
+  return Status::success();
 }
 
 Result<NewFile> NewFile::open(const std::string& path) {

@@ -49,7 +49,10 @@ uint64_t get_number(const json::object& object, std::string_view name) {
   const json::value* value = object.if_contains({name.data(), name.size()});
   const bool is_count =
       value != nullptr && (value->is_uint64() || (value->is_int64() && value->get_int64() >= 0));
-  return is_count ? value->to_number<uint64_t>() : 0;
+  if (!is_count) {
+    return 0;
+  }
+  return value->to_number<uint64_t>();
 }
 
 bool get_flag(const json::object& object, std::string_view name) {
@@ -60,22 +63,34 @@ bool get_flag(const json::object& object, std::string_view name) {
 const json::array& get_list(const json::object& object, std::string_view name) {
   static const json::array kNone;
   const json::value* const value = object.if_contains({name.data(), name.size()});
-  return value != nullptr && value->is_array() ? value->get_array() : kNone;
+  if (value != nullptr && value->is_array()) {
+    return value->get_array();
+  }
+  return kNone;
 }
 
 const json::object& get_object(const json::object& object, std::string_view name) {
   static const json::object kNone;
   const json::value* const value = object.if_contains({name.data(), name.size()});
-  return value != nullptr && value->is_object() ? value->get_object() : kNone;
+  if (value != nullptr && value->is_object()) {
+    return value->get_object();
+  }
+  return kNone;
 }
 
 json::object parse_object(std::string_view text) {
   json::value value = parse_json(text);
-  return value.is_object() ? std::move(value.get_object()) : json::object();
+  if (value.is_object()) {
+    return std::move(value.get_object());
+  }
+  return json::object();
 }
 
 json::object object_of(const Result<client::Answer>& answer) {
-  return answer.ok() ? parse_object(answer->body) : json::object();
+  if (!answer.ok()) {
+    return json::object();
+  }
+  return parse_object(answer->body);
 }
 
 Result<client::Answer> post(Session& session, const std::string& target, const json::object& body) {

@@ -87,7 +87,10 @@ Status read_tls(const Arguments& arguments, client::Options& options) {
     const bool has_variable = flag == "--tls-authority";
     *path =
         arguments.value(flag).value_or(has_variable ? environment("QUORATE_TLS_AUTHORITY") : "");
-    const Status readable = path->empty() ? Status() : check_readable(*path);
+    Status readable;
+    if (!path->empty()) {
+      readable = check_readable(*path);
+    }
     if (!readable.ok()) {
       return readable.saying(std::string(flag) + ": " + readable.message());
     }
@@ -114,14 +117,18 @@ std::string overview(std::string_view group, std::string_view intro,
 
 // Returns a command's name, preceded by its command group if it has one, such as "kv put".
 std::string path_of(std::string_view group, const Command& command) {
-  return group.empty() ? std::string(command.name)
-                       : std::string(group) + " " + std::string(command.name);
+  if (group.empty()) {
+    return std::string(command.name);
+  }
+  return std::string(group) + " " + std::string(command.name);
 }
 
 std::string page(std::string_view group, const Command& command) {
   std::string text = "quorate " + path_of(group, command);
-  text += (command.usage.empty() ? "" : " ") + std::string(command.usage) + "\n\n" +
-          wrapped(command.summary);
+  if (!command.usage.empty()) {
+    text += " ";
+  }
+  text += std::string(command.usage) + "\n\n" + wrapped(command.summary);
   if (!command.help.empty()) {
     text += "\n" + wrapped_paragraphs(command.help);
   }
@@ -174,7 +181,9 @@ std::function<void(const Status&, Duration)> retry_reporter(const client::Option
                                                             Io& io) {
   return [&io, said = false, refused = size_t{0}, nodes = options.nodes.size(),
           max = options.timeout](const Status& last, Duration since) mutable {
-    refused += last.reason() == Reason::kCannotConnect ? 1 : 0;
+    if (last.reason() == Reason::kCannotConnect) {
+      ++refused;
+    }
     if (!said && (since >= kSilence || refused >= nodes)) {
       io.error("waiting for up to " + shown_span(static_cast<uint64_t>(max.millis())) + ": " +
                last.message() + "\n");
@@ -212,9 +221,10 @@ Exit run_found(std::string_view group, const Command& command,
   }
   const std::vector<std::string>& given = arguments->words;
   if (given.size() < command.words_min || given.size() > command.words_max) {
-    const std::string wrong = given.size() < command.words_min
-                                  ? "an argument is missing"
-                                  : "unexpected argument: " + given[command.words_max];
+    std::string wrong = "an argument is missing";
+    if (given.size() >= command.words_min) {
+      wrong = "unexpected argument: " + given[command.words_max];
+    }
     return wrong_usage(
         wrong + "\nusage: quorate " + path_of(group, command) + " " + std::string(command.usage),
         see, json, io);
@@ -229,7 +239,10 @@ Exit run_found(std::string_view group, const Command& command,
   }
   options->on_retry = retry_reporter(*options, io);
   Session session(std::move(*arguments), *options, see, io);
-  return command.verb != nullptr ? run_verb(*command.verb, session) : command.run(session);
+  if (command.verb != nullptr) {
+    return run_verb(*command.verb, session);
+  }
+  return command.run(session);
 }
 
 // Advice for errors that new users often meet.
@@ -277,7 +290,9 @@ const Command* find_command(std::string_view name, std::span<const Command> comm
   };
   const Command* found = named(name);
   for (const auto& [word, meant] : kSynonyms) {
-    found = found == nullptr && word == name ? named(meant) : found;
+    if (found == nullptr && word == name) {
+      found = named(meant);
+    }
   }
   return found;
 }
@@ -361,7 +376,10 @@ Status Session::stream(const client::Call& call, Duration silence, const client:
 Exit Session::usage_error(std::string_view text) { return wrong_usage(text, see_, json(), io_); }
 
 Exit Session::fail_input(const Status& status) {
-  return status.code() == Code::kInvalidArgument ? usage_error(status.message()) : fail(status);
+  if (status.code() == Code::kInvalidArgument) {
+    return usage_error(status.message());
+  }
+  return fail(status);
 }
 
 void Session::tell_done(std::string_view verb, uint64_t count) {
@@ -420,7 +438,10 @@ std::span<const Flag> common_flags() { return kCommonFlags; }
 boost::json::value parse_json(std::string_view text) {
   boost::system::error_code error;
   boost::json::value value = boost::json::parse({text.data(), text.size()}, error);
-  return error ? boost::json::value() : value;
+  if (error) {
+    return boost::json::value();
+  }
+  return value;
 }
 
 std::vector<std::string> split_nodes(std::string_view text) {
@@ -430,7 +451,11 @@ std::vector<std::string> split_nodes(std::string_view text) {
     if (comma != 0) {
       nodes.emplace_back(text.substr(0, comma));
     }
-    text = comma == std::string_view::npos ? std::string_view() : text.substr(comma + 1);
+    if (comma == std::string_view::npos) {
+      text = std::string_view();
+    } else {
+      text = text.substr(comma + 1);
+    }
   }
   return nodes;
 }

@@ -116,8 +116,11 @@ std::string wrapped_paragraphs(std::string_view text) {
 }
 
 std::string explained(std::string name, std::string_view text, size_t column) {
-  name += name.size() + 2 > column ? "\n" + std::string(column, ' ')
-                                   : std::string(column - name.size(), ' ');
+  if (name.size() + 2 > column) {
+    name += "\n" + std::string(column, ' ');
+  } else {
+    name += std::string(column - name.size(), ' ');
+  }
   return name + wrapped(text, column);
 }
 
@@ -126,7 +129,11 @@ MetricSums sum_metrics(std::string_view text) {
   while (!text.empty()) {
     const size_t end = text.find('\n');
     const std::string_view line = text.substr(0, end);
-    text = end == std::string_view::npos ? std::string_view() : text.substr(end + 1);
+    if (end == std::string_view::npos) {
+      text = std::string_view();
+    } else {
+      text = text.substr(end + 1);
+    }
     const size_t space = line.rfind(' ');
     if (line.empty() || line.front() == '#' || space == std::string_view::npos) {
       continue;

@@ -41,7 +41,10 @@ struct Node {
 
 double sum(const Sample& sample, std::string_view name) {
   const auto at = sample.metrics.find(name);
-  return at == sample.metrics.end() ? 0 : at->second;
+  if (at == sample.metrics.end()) {
+    return 0;
+  }
+  return at->second;
 }
 
 // Returns the rate of a counter per second. It is zero before the second refresh, and after a
@@ -52,7 +55,10 @@ double rate(const Node& node, std::string_view name) {
   }
   const double seconds = std::chrono::duration<double>(node.now.at - node.before.at).count();
   const double grown = sum(node.now, name) - sum(node.before, name);
-  return seconds > 0 && grown > 0 ? grown / seconds : 0;
+  if (seconds > 0 && grown > 0) {
+    return grown / seconds;
+  }
+  return 0;
 }
 
 struct Column {
@@ -216,7 +222,10 @@ class Top {
     if (!row.is_rate) {
       return all;
     }
-    return seconds > 0 && all > before ? (all - before) / seconds : 0;
+    if (seconds > 0 && all > before) {
+      return (all - before) / seconds;
+    }
+    return 0;
   }
 
   void take_nodes(const json::array& list) {
@@ -282,7 +291,9 @@ class Top {
   [[nodiscard]] std::string summary() const {
     size_t answering = 0;
     for (const auto& [id, node] : nodes_) {
-      answering += node.now.answered ? 1 : 0;
+      if (node.now.answered) {
+        ++answering;
+      }
     }
     const json::array& groups = get_list(status_, "groups");
     const auto led = std::count_if(groups.begin(), groups.end(), [](const json::value& group) {
@@ -331,9 +342,14 @@ Exit run_top(Session& session) {
       return session.fail(problem);
     }
     if (polls > 0) {
-      const std::string page = !seen            ? "no node responds: " + problem.message() + "\n"
-                               : session.json() ? top.as_json()
-                                                : top.page(session.io().out_width());
+      std::string page;
+      if (!seen) {
+        page = "no node responds: " + problem.message() + "\n";
+      } else if (session.json()) {
+        page = top.as_json();
+      } else {
+        page = top.page(session.io().out_width());
+      }
       session.print((screen ? "\033[H\033[J" : "") + page + (session.json() ? "" : "\n"));
       ++shown;
     }

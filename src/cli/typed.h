@@ -48,7 +48,10 @@ Exit show(Session& session, const Result<Received<T>>& answer, Line line) {
 template <class T>
 [[nodiscard]] Status print_items(Session& session, const Result<Received<T>>& page,
                                  std::string_view list) {
-  return page.ok() ? print_items(session, *page->body, list) : page.status();
+  if (!page.ok()) {
+    return page.status();
+  }
+  return print_items(session, *page->body, list);
 }
 
 [[nodiscard]] std::string shown_span(Duration span);

@@ -82,7 +82,10 @@ std::string example_word(const FieldInfo& field) {
   std::string text = verb::example_of(
       field.type == FieldType::kList && !field.items.empty() ? field.items.front() : field);
   std::erase(text, '"');
-  return text.find(' ') == std::string::npos ? text : "'" + text + "'";
+  if (text.find(' ') == std::string::npos) {
+    return text;
+  }
+  return "'" + text + "'";
 }
 
 // Returns a flag and a value to append to the example in a command's help. Only commands that
@@ -92,7 +95,10 @@ std::string example_setting(const VerbCommand& command) {
       command.fields.begin(), command.fields.end(),
       [](const FieldInfo& field) { return !field.is_required && !field.rule->example.empty(); });
   const bool has_any = command.route.method == "PUT" && setting != command.fields.end();
-  return has_any ? " " + flag_of(*setting) + " " + example_word(*setting) : "";
+  if (!has_any) {
+    return "";
+  }
+  return " " + flag_of(*setting) + " " + example_word(*setting);
 }
 
 // Turns the sentence that describes a field into a phrase for the help of its flag: "Time to wait
@@ -113,7 +119,10 @@ void describe(VerbCommand& command) {
                  std::string(command.service) + " " + command.name;
   for (const FieldInfo& field : command.fields) {
     if (field.is_required) {
-      command.usage += (command.usage.empty() ? "" : " ") + placeholder_of(field);
+      if (!command.usage.empty()) {
+        command.usage += " ";
+      }
+      command.usage += placeholder_of(field);
       command.help += " " + example_word(field);
     } else {
       command.flags.push_back(flag_for(field, command.texts));
@@ -207,13 +216,19 @@ std::string fill(std::string_view form, const json::object& answer) {
     std::string_view name = form.substr(1, end - 1);
     form.remove_prefix(end + 1);
     const size_t question = name.find('?');
-    const std::string_view choice =
-        question == std::string_view::npos ? std::string_view() : name.substr(question + 1);
+    std::string_view choice;
+    if (question != std::string_view::npos) {
+      choice = name.substr(question + 1);
+    }
     name = name.substr(0, question);
     if (choice.empty()) {
       const json::value* const value = answer.if_contains({name.data(), name.size()});
       if (value != nullptr) {
-        text += value->is_string() ? std::string(value->get_string()) : json::serialize(*value);
+        if (value->is_string()) {
+          text += std::string(value->get_string());
+        } else {
+          text += json::serialize(*value);
+        }
       }
     } else {
       const size_t colon = choice.find(':');
@@ -242,9 +257,13 @@ std::string list_fields(const json::object& answer) {
     }
     name.resize(name.size() - (is_time ? 3 : 0));
     std::replace(name.begin(), name.end(), '_', ' ');
-    rows.push_back({name, value.is_string() ? std::string(value.get_string())
-                          : is_time         ? shown_span(get_number(answer, key))
-                                            : json::serialize(value)});
+    if (value.is_string()) {
+      rows.push_back({name, std::string(value.get_string())});
+    } else if (is_time) {
+      rows.push_back({name, shown_span(get_number(answer, key))});
+    } else {
+      rows.push_back({name, json::serialize(value)});
+    }
   }
   return table(rows);
 }
@@ -273,7 +292,10 @@ Flag flag_for(const FieldInfo& field, std::deque<std::string>& texts) {
 }
 
 std::string said_of(const verb::Verb& verb, const json::object& answer) {
-  return verb.said.empty() ? list_fields(answer) : fill(verb.said, answer);
+  if (verb.said.empty()) {
+    return list_fields(answer);
+  }
+  return fill(verb.said, answer);
 }
 
 Exit run_verb(const VerbCommand& command, Session& session) {

@@ -18,7 +18,10 @@ constexpr uint64_t kMessagesEach = 2;
 
 // Shortens a cache lease by 10 % to allow for clock drift, as is done for Raft leader leases.
 Duration with_margin(Duration lease) {
-  return MUTANT(cache_leases_ignore_drift) ? lease * 13 / 10 : lease * 9 / 10;
+  if (MUTANT(cache_leases_ignore_drift)) {
+    return lease * 13 / 10;
+  }
+  return lease * 9 / 10;
 }
 
 // Returns how long a key may be cached if its remaining TTL is `left`. The cached copy must not
@@ -144,7 +147,11 @@ void Holder::keep(const Request& request, uint32_t scope, Duration left, std::st
   line.id = request.line;
   line.region = &region;
   line.scope = {scope, scopes_[scope].number};
-  line.end = is_forever ? Instant::never() : request.sent + certain_part(left);
+  if (is_forever) {
+    line.end = Instant::never();
+  } else {
+    line.end = request.sent + certain_part(left);
+  }
   leases_[scopes_[scope].lease].renewals_left = kRenewalsUnused;
   line.query = request.query;
   line.answer = answer;
@@ -295,7 +302,9 @@ std::map<uint32_t, RegionStats> Holder::stats(Instant now) const {
   for (const auto& [number, region] : regions_) {
     RegionStats& stats = all.emplace(number, region.stats()).first->second;
     for (uint32_t at = 0; at < scopes_.size(); ++at) {
-      stats.shared += is_leased(scopes_[at], now) ? region.lines_of({at, scopes_[at].number}) : 0;
+      if (is_leased(scopes_[at], now)) {
+        stats.shared += region.lines_of({at, scopes_[at].number});
+      }
     }
   }
   return all;

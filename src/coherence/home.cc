@@ -98,7 +98,9 @@ Home::Ticket Home::open(GroupId id, Write write, Instant now) {
   for (const LineId line : write.touched.lines) {
     ++group.busy[line];
     const auto holders = group.holders.find(line);
-    write.owed |= holders == group.holders.end() ? 0 : holders->second;
+    if (holders != group.holders.end()) {
+      write.owed |= holders->second;
+    }
   }
   write.owed &= group.anybody;  // nodes not in `anybody` have dropped all lines of the group
   if (MUTANT(cache_writes_do_not_wait) && !write.is_drop) {
@@ -115,7 +117,9 @@ Home::Ticket Home::open(GroupId id, Write write, Instant now) {
   const auto opened = std::find_if(group.writes.begin(), group.writes.end(),
                                    [ticket](const Write& each) { return each.ticket == ticket; });
   if (opened != group.writes.end()) {
-    stats_.delayed += opened->owed != 0 ? 1 : 0;
+    if (opened->owed != 0) {
+      ++stats_.delayed;
+    }
     for_each_place(opened->owed, [&](size_t place) { send(id, *opened, place); });
   }
   return ticket;

@@ -152,7 +152,10 @@ class Home {
   };
 
   [[nodiscard]] Group* group_at(GroupId id) const {
-    return id.value() < groups_.size() ? groups_[id.value()].get() : nullptr;
+    if (id.value() >= groups_.size()) {
+      return nullptr;
+    }
+    return groups_[id.value()].get();
   }
   [[nodiscard]] std::optional<size_t> place_of(NodeId node);
   [[nodiscard]] Ticket open(GroupId id, Write write, Instant now);

@@ -167,7 +167,10 @@ bool HomeStore::is_handed_over(GroupId id) const {
 
 uint64_t HomeStore::unsaved(GroupId id) const {
   const auto found = groups_.find(id);
-  return found == groups_.end() ? 0 : found->second.unsaved;
+  if (found == groups_.end()) {
+    return 0;
+  }
+  return found->second.unsaved;
 }
 
 // ---- reads --------------------------------------------------------------------------------------
@@ -180,7 +183,10 @@ const HomeStore::Item* HomeStore::find(GroupId id, const HomeRequest& request) c
     return nullptr;
   }
   const auto item = keys->second.find(request.key);
-  return item == keys->second.end() ? nullptr : item->second.get();
+  if (item == keys->second.end()) {
+    return nullptr;
+  }
+  return item->second.get();
 }
 
 HomeAnswer HomeStore::answer_of(const Item* item, Stamp now) {
@@ -203,9 +209,10 @@ HomeAnswer HomeStore::answer_of(const Item* item, Stamp now) {
   if (!is_claimed) {
     return {};
   }
-  return item->state == Known::kAbsent
-             ? HomeAnswer{.state = Known::kAbsent, .expires = item->claimed_until}
-             : HomeAnswer{.state = Known::kClaimed};
+  if (item->state == Known::kAbsent) {
+    return HomeAnswer{.state = Known::kAbsent, .expires = item->claimed_until};
+  }
+  return HomeAnswer{.state = Known::kClaimed};
 }
 
 HomeAnswer HomeStore::get(GroupId group, const HomeRequest& request, Stamp now) {
@@ -244,7 +251,10 @@ HomeStore::Readiness HomeStore::check(GroupId group, const HomeRequest& request,
       const auto& unsaved = groups_.at(group).unsaved_by_region;
       const auto found = unsaved.find(request.region);
       const bool has_unsaved = found != unsaved.end() && found->second != 0;
-      return has_unsaved && request.waits ? Readiness::kBusy : Readiness::kReady;
+      if (has_unsaved && request.waits) {
+        return Readiness::kBusy;
+      }
+      return Readiness::kReady;
     }
     case Step::kClaim:
     case Step::kLoad:
@@ -258,7 +268,10 @@ HomeStore::Readiness HomeStore::check(GroupId group, const HomeRequest& request,
       if (is_claimed && !is_own && !is_loading) {
         return busy;
       }
-      return holds(request, item, now) ? Readiness::kReady : Readiness::kRefused;
+      if (holds(request, item, now)) {
+        return Readiness::kReady;
+      }
+      return Readiness::kRefused;
     }
     case Step::kPut:
     case Step::kRemove:
@@ -368,7 +381,10 @@ const HomeStore::Finished* HomeStore::finished(GroupId id, const HomeRequest& re
   const auto& finished = groups_.at(id).finished;
   const auto found = request.once.key.none() ? finished.end() : finished.find(request.once);
   const bool is_known = found != finished.end() && now < found->second.at + kFinishedFor;
-  return is_known && !found->second.is_in_doubt ? &found->second : nullptr;
+  if (!is_known || found->second.is_in_doubt) {
+    return nullptr;
+  }
+  return &found->second;
 }
 
 bool HomeStore::reuses_key(GroupId id, const WriteId& write, Stamp now) const {
@@ -434,7 +450,9 @@ void HomeStore::change(Item& item, const HomeRequest& request, uint64_t number, 
     if (!item.is_dirty) {
       item.is_put_aside = request.verb == Step::kSeize && item.has_value(now);
       item.state = request.verb == Step::kLoad ? Known::kAbsent : Known::kUnknown;
-      item.answer = item.is_put_aside ? std::move(item.answer) : std::string();
+      if (!item.is_put_aside) {
+        item.answer = std::string();
+      }
     }
     return;
   }
@@ -446,15 +464,25 @@ void HomeStore::change(Item& item, const HomeRequest& request, uint64_t number, 
   if (request.verb == Step::kRestore || (request.verb == Step::kRemove && was_claim)) {
     // The request only unlocks the key. kSeize hides the cached value while its sender writes to
     // the backing store; kRestore makes that value visible again.
-    item.state = item.is_dirty ? item.state : is_restored ? Known::kValue : Known::kUnknown;
+    if (!item.is_dirty) {
+      item.state = is_restored ? Known::kValue : Known::kUnknown;
+    }
     return;
   }
   item.number = number;
-  item.expires = request.ttl == Duration() ? Stamp::never() : now + request.ttl;
+  if (request.ttl == Duration()) {
+    item.expires = Stamp::never();
+  } else {
+    item.expires = now + request.ttl;
+  }
   item.answer = request.verb == Step::kPut ? request.value : std::string_view();
-  item.state = request.verb == Step::kPut ? Known::kValue
-               : request.is_dirty()       ? Known::kAbsent
-                                          : Known::kUnknown;
+  if (request.verb == Step::kPut) {
+    item.state = Known::kValue;
+  } else if (request.is_dirty()) {
+    item.state = Known::kAbsent;
+  } else {
+    item.state = Known::kUnknown;
+  }
   if (request.is_dirty() && !item.is_dirty) {
     item.dirty_since = now;
     item.epoch = request.epoch;
@@ -483,8 +511,12 @@ HomeAnswer HomeStore::sweep(GroupId group, const HomeRequest& request, Stamp now
       ++at;
       continue;
     }
-    lost_ += item.is_dirty ? 1 : 0;
-    answer.count += item.has_value(now) ? 1 : 0;
+    if (item.is_dirty) {
+      ++lost_;
+    }
+    if (item.has_value(now)) {
+      ++answer.count;
+    }
     leave_room(item);
     at = keys.erase(at);
   }
@@ -512,14 +544,18 @@ void HomeStore::enter_room(Item& item) {
   Room& room = room_of(item.region_number);
   if (!item.is_dirty) {
     room.clean.added(item);
-    room.shared += item.is_shared ? 1 : 0;
+    if (item.is_shared) {
+      ++room.shared;
+    }
     return;
   }
   ++dirty_;
   ++groups_.at(item.group).unsaved;
   ++groups_.at(item.group).unsaved_by_region[item.region_number];
   ++room.dirty_count;
-  room.refused += item.is_refused ? 1 : 0;
+  if (item.is_refused) {
+    ++room.refused;
+  }
   room.dirty_bytes += item.bytes();
   if (item.saving == 0) {
     room.dirty.push(item);
@@ -532,14 +568,18 @@ void HomeStore::leave_room(Item& item) {
   Room& room = room_of(item.region_number);
   if (!item.is_dirty) {
     room.clean.removing(item);
-    room.shared -= item.is_shared ? 1 : 0;
+    if (item.is_shared) {
+      --room.shared;
+    }
     return;
   }
   --dirty_;
   --groups_.at(item.group).unsaved;
   --groups_.at(item.group).unsaved_by_region[item.region_number];
   --room.dirty_count;
-  room.refused -= item.is_refused ? 1 : 0;
+  if (item.is_refused) {
+    --room.refused;
+  }
   room.dirty_bytes -= item.bytes();
   if (item.saving == 0) {
     room.dirty.remove(item);

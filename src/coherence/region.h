@@ -100,7 +100,10 @@ class Region {
   // entries for this lease and generation (see ScopeRef).
   [[nodiscard]] uint64_t lines_of(ScopeRef scope) const {
     const bool is_known = scope.at < by_scope_.size() && by_scope_[scope.at].number == scope.number;
-    return is_known ? by_scope_[scope.at].lines : 0;
+    if (!is_known) {
+      return 0;
+    }
+    return by_scope_[scope.at].lines;
   }
   // Returns the next cache entry to evict, or null if the region is within its limits. The caller
   // must remove that entry before the next call.

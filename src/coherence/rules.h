@@ -65,7 +65,10 @@ class Rules {
                                                  const state::Hosted& machine,
                                                  std::string_view query, Stamp now) const {
     const Rule& rule = rules_[static_cast<size_t>(service)];
-    return rule.keepable == nullptr ? std::nullopt : rule.keepable(machine, query, now);
+    if (rule.keepable == nullptr) {
+      return std::nullopt;
+    }
+    return rule.keepable(machine, query, now);
   }
 
  private:

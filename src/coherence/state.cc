@@ -85,7 +85,10 @@ State::Answer State::apply(const Command& command, const state::ApplyContext&) {
 
 Place State::place_of(uint32_t region) const {
   const auto found = places_.find(region);
-  return found == places_.end() ? Place() : found->second;
+  if (found == places_.end()) {
+    return Place();
+  }
+  return found->second;
 }
 
 uint64_t State::epoch_of(uint64_t region) const {
@@ -106,7 +109,10 @@ std::string State::image() const {
 }
 
 uint64_t State::digest() const {
-  return places_.empty() ? static_cast<uint64_t>(lease_.micros()) : hash64(image());
+  if (places_.empty()) {
+    return static_cast<uint64_t>(lease_.micros());
+  }
+  return hash64(image());
 }
 
 std::unique_ptr<state::SnapshotSource> State::freeze() const {

@@ -71,7 +71,10 @@ Status check_administration(const listener::Gate& gate, const LiveExchange& exch
   if (changes || route.access == Access::kAdmin || route.exports) {
     RETURN_IF_ERROR(gate.may_trust(*exchange.request().caller));
   }
-  return changes ? gate.may_change() : Status::success();
+  if (!changes) {
+    return Status::success();
+  }
+  return gate.may_change();
 }
 
 }  // namespace

@@ -74,7 +74,9 @@ bool has_too_many_values(std::string_view text) {
     if (byte == '"') {
       in_string = !in_string;
     } else if (in_string) {
-      at += byte == '\\' ? 1 : 0;
+      if (byte == '\\') {
+        ++at;
+      }
     } else if (byte == ',' || byte == ':' || byte == '[' || byte == '{') {
       if (++count > kJsonValuesMax) {
         return true;
@@ -139,7 +141,10 @@ std::optional<std::string_view> argument(const Request& request, std::string_vie
   if (const auto value = request.query_value(name)) {
     return value;
   }
-  return header.empty() ? std::nullopt : request.header(header);
+  if (header.empty()) {
+    return std::nullopt;
+  }
+  return request.header(header);
 }
 
 Status check_query(const Request& request, std::span<const Parameter> known) {
@@ -324,9 +329,10 @@ Result<verb::Fence> read_fence(const Request& request) {
   const auto text = request.query_value("fence");
   const auto domain = request.query_value("fence_domain");
   if (!text) {
-    return domain ? Result<verb::Fence>(
-                        Status(Code::kInvalidArgument, "'fence_domain' requires 'fence'"))
-                  : fence;
+    if (domain) {
+      return Status(Code::kInvalidArgument, "'fence_domain' requires 'fence'");
+    }
+    return fence;
   }
   const size_t split = text->rfind('=');
   if (split == std::string_view::npos) {
@@ -374,7 +380,10 @@ Result<bool> wants_events(const Request& request) {
     return Status(Code::kInvalidArgument, "'format' must be lines or events");
   }
   const std::string_view accept = request.header("Accept").value_or("");
-  return format ? *format == "events" : accept.find("text/event-stream") != accept.npos;
+  if (format) {
+    return *format == "events";
+  }
+  return accept.find("text/event-stream") != accept.npos;
 }
 
 Response head_of_events(bool events) {
@@ -388,7 +397,10 @@ Response head_of_events(bool events) {
 
 Result<bool> read_flag(const Request& request, std::string_view name) {
   const auto text = request.query_value(name);
-  return text ? parse_flag(*text, name) : Result<bool>(false);
+  if (!text) {
+    return false;
+  }
+  return parse_flag(*text, name);
 }
 
 Result<json::object> read_body(const Request& request,

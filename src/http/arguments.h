@@ -42,7 +42,9 @@ class Reading {
     if (result.ok()) {
       return std::move(*result);
     }
-    status_ = status_.ok() ? result.status() : status_;
+    if (status_.ok()) {
+      status_ = result.status();
+    }
     return T();
   }
   [[nodiscard]] const Status& status() const { return status_; }

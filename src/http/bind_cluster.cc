@@ -523,7 +523,10 @@ std::string_view upgrade_state(const ClusterStatus& status) {
   if (highest == status.active_level) {
     return "finalized";
   }
-  return std::ranges::all_of(status.nodes, is_upgraded) ? "ready" : "in_progress";
+  if (std::ranges::all_of(status.nodes, is_upgraded)) {
+    return "ready";
+  }
+  return "in_progress";
 }
 
 void bind_cluster(Admin& admin, Router& router) { add_routes(kClusterRoutes, &admin, router); }

@@ -75,7 +75,10 @@ class Files {
       read(name);
     }
     const auto found = files_.find(name);
-    return found == files_.end() ? nullptr : &found->second;
+    if (found == files_.end()) {
+      return nullptr;
+    }
+    return &found->second;
   }
 
  private:

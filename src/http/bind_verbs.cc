@@ -48,9 +48,13 @@ struct Route {
 };
 
 std::string_view schema_type_of(const FieldInfo& field) {
-  return field.type == FieldType::kNumber ? "integer"
-         : field.type == FieldType::kFlag ? "boolean"
-                                          : "string";
+  if (field.type == FieldType::kNumber) {
+    return "integer";
+  }
+  if (field.type == FieldType::kFlag) {
+    return "boolean";
+  }
+  return "string";
 }
 
 Method method_named(std::string_view name) {
@@ -78,9 +82,17 @@ void add_parameters(Route& route, const std::vector<FieldInfo>& fields) {
   if (route.verb.may_wait && !route.http.has_body()) {
     route.parameters.push_back({kWait.name, In::kQuery, "string", kWaitRule.text});
   } else if (route.verb.may_wait) {
-    shown += shown.empty() ? R"("wait":"20s")" : R"(,"wait":"20s")";
+    if (shown.empty()) {
+      shown += R"("wait":"20s")";
+    } else {
+      shown += R"(,"wait":"20s")";
+    }
   }
-  route.body = route.http.has_body() && !shown.empty() ? "{" + shown + "}" : "";
+  if (route.http.has_body() && !shown.empty()) {
+    route.body = "{" + shown + "}";
+  } else {
+    route.body = "";
+  }
   if (route.verb.can_be_fenced) {
     route.parameters.insert(route.parameters.end(), {kFenceParameter, kDomainParameter});
   }

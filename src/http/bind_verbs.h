@@ -50,9 +50,11 @@ void send_answer(const Result<verb::Printable>& answer, const state::Origin& ori
 template <class Answer>
 [[nodiscard]] auto sender_of(const Responder& responder, const env::Clock& clock) {
   return [responder, &clock](const Result<Answer>& answer, const state::Origin& origin) {
-    send_answer(answer.ok() ? Result<verb::Printable>(verb::Printable(*answer))
-                            : Result<verb::Printable>(answer.status()),
-                origin, clock.wall(), responder);
+    if (answer.ok()) {
+      send_answer(verb::Printable(*answer), origin, clock.wall(), responder);
+    } else {
+      send_answer(answer.status(), origin, clock.wall(), responder);
+    }
   };
 }
 // Cancels a waiting call when the client disconnects or the server stops.

@@ -70,7 +70,10 @@ Response decoding_error(const Status& status) {
 // later run in the wrong cluster.
 Status check_cluster(const Request& request, const ServerOptions& options) {
   const std::string_view wanted = request.header(kClusterHeader).value_or("any");
-  const std::string own = wanted == "any" ? std::string() : options.identity();
+  std::string own;
+  if (wanted != "any") {
+    own = options.identity();
+  }
   if (wanted == "any" || wanted == own) {
     return Status::success();
   }
@@ -333,9 +336,12 @@ void Connection::handle(const std::weak_ptr<Server::Shared>& server,
 }
 
 Connection::Room Connection::plan_room() {
-  const size_t wanted = !is(State::kBody) ? kInputBytesIdle
-                        : is_large()      ? kInputBytesBody
-                                          : kInputBytesSmallBody;
+  size_t wanted = kInputBytesSmallBody;
+  if (!is(State::kBody)) {
+    wanted = kInputBytesIdle;
+  } else if (is_large()) {
+    wanted = kInputBytesBody;
+  }
   return {.wanted = wanted, .kept_max = wanted, .max = room_max()};
 }
 

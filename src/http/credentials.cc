@@ -29,8 +29,10 @@ Result<listener::Credentials> read_credentials(std::string_view header) {
   }
   const Status unreadable(Code::kUnauthenticated, "cannot parse the Authorization header");
   if (const auto token = after_scheme(header, "bearer")) {
-    return token->empty() ? Result<listener::Credentials>(unreadable)
-                          : listener::Credentials{"", std::string(*token)};
+    if (token->empty()) {
+      return unreadable;
+    }
+    return listener::Credentials{"", std::string(*token)};
   }
   const auto encoded = after_scheme(header, "basic");
   const auto pair = encoded ? base64_decode(*encoded) : std::nullopt;

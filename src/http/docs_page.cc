@@ -38,7 +38,10 @@ bool is_json(std::string_view example) {
 boost::json::value parsed(std::string_view text) {
   boost::system::error_code error;
   boost::json::value value = boost::json::parse({text.data(), text.size()}, error);
-  return error ? boost::json::value() : value;
+  if (error) {
+    return boost::json::value();
+  }
+  return value;
 }
 
 constexpr std::string_view kDuration = R"("pattern":"^[0-9]+(ms|s|m|h|d)?$")";
@@ -77,9 +80,12 @@ void write_bounds(std::string_view name, std::string_view type, JsonWriter& json
   const auto* const bound =
       std::find_if(std::begin(kBounds), std::end(kBounds),
                    [&](const Bound& each) { return each.name == name && each.type == type; });
-  const std::string_view keywords = bound != std::end(kBounds) ? bound->keywords
-                                    : type == "integer"        ? kNotNegative
-                                                               : std::string_view();
+  std::string_view keywords;
+  if (bound != std::end(kBounds)) {
+    keywords = bound->keywords;
+  } else if (type == "integer") {
+    keywords = kNotNegative;
+  }
   const boost::json::value all = parsed("{" + std::string(keywords) + "}");
   for (const auto& [keyword, value] : all.get_object()) {
     json.key({keyword.data(), keyword.size()}).raw(boost::json::serialize(value));
@@ -223,9 +229,12 @@ void write_operation(const RouteText& text, JsonWriter& json) {
   }
   json.key("responses").begin_object().key("200").begin_object().field("description", "Done.");
   json.key("content").begin_object();
-  const std::string_view type = is_json(text.answer_example)               ? "application/json"
-                                : text.answer_example.starts_with("<!doc") ? "text/html"
-                                                                           : "text/plain";
+  std::string_view type = "text/plain";
+  if (is_json(text.answer_example)) {
+    type = "application/json";
+  } else if (text.answer_example.starts_with("<!doc")) {
+    type = "text/html";
+  }
   write_content(
       {text.streams ? "text/event-stream" : type, text.answer_example, true, text.answer_more},
       json);
@@ -348,7 +357,9 @@ void write_contents(const Router& router, std::string& out) {
   out += "<nav>";
   for (const Router::Route& route : router.routes()) {
     if (route.text.group != group) {
-      out += group.empty() ? "" : "</ul>";
+      if (!group.empty()) {
+        out += "</ul>";
+      }
       group = route.text.group;
       out.append("<a href=\"#").append(anchor_of(group)).append("\"><b>").append(group);
       out += "</b></a><ul>";

@@ -47,7 +47,9 @@ int weight_of(std::string_view parameters) {
   int weight = text.starts_with("0") ? 0 : kWhole;
   int unit = 100;
   for (size_t at = 2; weight < kWhole && at < text.size() && unit > 0; ++at, unit /= 10) {
-    weight += text[at] >= '0' && text[at] <= '9' ? (text[at] - '0') * unit : 0;
+    if (text[at] >= '0' && text[at] <= '9') {
+      weight += (text[at] - '0') * unit;
+    }
   }
   return weight;
 }
@@ -116,7 +118,10 @@ std::optional<Coding> coding_of(std::string_view content_encoding) {
   if (same_word(content_encoding, "gzip") || same_word(content_encoding, "x-gzip")) {
     return Coding::kGzip;
   }
-  return same_word(content_encoding, "zstd") ? std::optional(Coding::kZstd) : std::nullopt;
+  if (!same_word(content_encoding, "zstd")) {
+    return std::nullopt;
+  }
+  return Coding::kZstd;
 }
 
 std::string_view name_of(Coding coding) {
@@ -140,7 +145,10 @@ Coding choose_coding(std::string_view accept_encoding) {
     const std::string_view name = trimmed(one.substr(0, mark));
     const int weight =
         mark == std::string_view::npos ? weight_of({}) : weight_of(one.substr(mark + 1));
-    const std::optional<Coding> coding = name.empty() ? std::nullopt : coding_of(name);
+    std::optional<Coding> coding;
+    if (!name.empty()) {
+      coding = coding_of(name);
+    }
     if (coding == Coding::kGzip) {
       gzip_weight = weight;
     } else if (coding == Coding::kZstd) {
@@ -151,7 +159,9 @@ Coding choose_coding(std::string_view accept_encoding) {
     more = comma != std::string_view::npos;
     accept_encoding.remove_prefix(more ? comma + 1 : 0);
   }
-  gzip_weight = gzip_weight == kUnsaid ? any_weight : gzip_weight;
+  if (gzip_weight == kUnsaid) {
+    gzip_weight = any_weight;
+  }
   if (zstd_weight > 0 && zstd_weight >= gzip_weight) {
     return Coding::kZstd;
   }
@@ -163,7 +173,10 @@ bool pack(Coding coding, std::string_view body, std::string& packed, size_t byte
     return false;
   }
   packed.resize(std::min(body.size() - body.size() / 8, bytes_max));
-  return coding == Coding::kGzip ? gzip(body, packed) : zstd(body, packed);
+  if (coding == Coding::kGzip) {
+    return gzip(body, packed);
+  }
+  return zstd(body, packed);
 }
 
 class Unpacker::Decoder {
@@ -190,12 +203,18 @@ class Unpacker::Inflater final : public Decoder {
     const int said = inflate(&stream_, Z_NO_FLUSH);
     written = size - stream_.avail_out;
     if (said == Z_STREAM_END) {
-      return stream_.avail_in == 0            ? Said::kEnd
-             : inflateReset(&stream_) == Z_OK ? Said::kPartEnds
-                                              : Said::kBad;
+      if (stream_.avail_in == 0) {
+        return Said::kEnd;
+      }
+      if (inflateReset(&stream_) == Z_OK) {
+        return Said::kPartEnds;
+      }
+      return Said::kBad;
     }
-    return said == Z_OK && (stream_.avail_in > 0 || stream_.avail_out == 0) ? Said::kMore
-                                                                            : Said::kBad;
+    if (said == Z_OK && (stream_.avail_in > 0 || stream_.avail_out == 0)) {
+      return Said::kMore;
+    }
+    return Said::kBad;
   }
 
  private:
@@ -252,7 +271,9 @@ bool Unpacker::step() {
     const Decoder::Said said =
         decoder_->next(body_.data() + before, body_.size() - before, written);
     body_.resize(before + written);
-    parts_ += said == Decoder::Said::kPartEnds ? 1 : 0;
+    if (said == Decoder::Said::kPartEnds) {
+      ++parts_;
+    }
     if (body_.size() > bytes_max_) {
       failure_ = too_large(bytes_max_);
     } else if (parts_ > kPartsMax) {
@@ -270,7 +291,10 @@ bool Unpacker::step() {
 
 Result<std::string> Unpacker::release_body() {
   ASSERT(decoder_ == nullptr);
-  return failure_.ok() ? Result<std::string>(std::move(body_)) : Result<std::string>(failure_);
+  if (!failure_.ok()) {
+    return failure_;
+  }
+  return std::move(body_);
 }
 
 Result<std::string> unpack(Coding coding, std::string_view packed, size_t bytes_max) {

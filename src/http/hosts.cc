@@ -11,7 +11,9 @@ namespace {
 std::string plain(std::string_view name) {
   std::string text(name);
   for (char& c : text) {
-    c = c >= 'A' && c <= 'Z' ? static_cast<char>(c - 'A' + 'a') : c;
+    if (c >= 'A' && c <= 'Z') {
+      c = static_cast<char>(c - 'A' + 'a');
+    }
   }
   if (text.ends_with('.')) {
     text.pop_back();
@@ -23,7 +25,10 @@ std::string_view without_port(std::string_view host) {
   if (host.starts_with('[')) {
     const size_t end = host.find(']');
     const std::string_view rest = host.substr(end == std::string_view::npos ? host.size() : end);
-    return rest == "]" || rest.starts_with("]:") ? host.substr(1, end - 1) : host;
+    if (rest == "]" || rest.starts_with("]:")) {
+      return host.substr(1, end - 1);
+    }
+    return host;
   }
   return host.substr(0, host.find(':'));
 }

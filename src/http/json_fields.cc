@@ -52,7 +52,10 @@ std::optional<std::string_view> JsonSource::outside_body(const Field& field) {
     }
   }
   const bool is_in_query = in_ == In::kQuery || field.rule.resource == verb::Resource::kScope;
-  return is_in_query ? request_->query_value(field.name) : std::nullopt;
+  if (!is_in_query) {
+    return std::nullopt;
+  }
+  return request_->query_value(field.name);
 }
 
 const json::value* JsonSource::find(const Field& field) {
@@ -103,9 +106,10 @@ std::optional<std::string_view> JsonSource::text(const Field& field) {
     }
     return arena_.emplace_back(std::move(*bytes));
   }
-  return object_ == nullptr
-             ? std::nullopt
-             : read<std::string_view>([&] { return bytes_field(*object_, field.name, arena_); });
+  if (object_ == nullptr) {
+    return std::nullopt;
+  }
+  return read<std::string_view>([&] { return bytes_field(*object_, field.name, arena_); });
 }
 
 std::optional<uint64_t> JsonSource::number(const Field& field) {
@@ -122,10 +126,15 @@ std::optional<uint64_t> JsonSource::number(const Field& field) {
     if (!is_number) {
       note(wrong("each of '" + std::string(list_) + "' must be a whole number"));
     }
-    return is_number ? std::optional(value->to_number<uint64_t>()) : std::nullopt;
+    if (!is_number) {
+      return std::nullopt;
+    }
+    return value->to_number<uint64_t>();
   }
-  return value == nullptr ? std::nullopt
-                          : read<uint64_t>([&] { return number_field(*object_, field.name); });
+  if (value == nullptr) {
+    return std::nullopt;
+  }
+  return read<uint64_t>([&] { return number_field(*object_, field.name); });
 }
 
 std::optional<Duration> JsonSource::duration(const Field& field) {
@@ -136,9 +145,10 @@ std::optional<Duration> JsonSource::duration(const Field& field) {
       return std::optional<Duration>(*duration);
     });
   }
-  return find(field) == nullptr
-             ? std::nullopt
-             : read<Duration>([&] { return duration_field(*object_, field.name); });
+  if (find(field) == nullptr) {
+    return std::nullopt;
+  }
+  return read<Duration>([&] { return duration_field(*object_, field.name); });
 }
 
 std::optional<bool> JsonSource::flag(const Field& field) {
@@ -149,8 +159,10 @@ std::optional<bool> JsonSource::flag(const Field& field) {
       return std::optional<bool>(*flag);
     });
   }
-  return find(field) == nullptr ? std::nullopt
-                                : read<bool>([&] { return flag_field(*object_, field.name); });
+  if (find(field) == nullptr) {
+    return std::nullopt;
+  }
+  return read<bool>([&] { return flag_field(*object_, field.name); });
 }
 
 void JsonSource::list(const Field& field, UniqueFunction<void(FieldSource&)> each) {

@@ -46,8 +46,10 @@ class LiveStream final : public BodyStream {
     }
     // If the server as a whole has no memory for another large piece, report this stream as full,
     // so that its writer pauses.
-    return connection->has_room_for(limits::kRequestBytesMax) ? connection->output_bytes()
-                                                              : limits::kHttpStreamBytesMax;
+    if (connection->has_room_for(limits::kRequestBytesMax)) {
+      return connection->output_bytes();
+    }
+    return limits::kHttpStreamBytesMax;
   }
   [[nodiscard]] bool notify_on_progress(UniqueFunction<void()> wake) override {
     const std::shared_ptr<Connection> connection = live();
@@ -154,7 +156,10 @@ void LiveExchange::on_gone(UniqueFunction<void()> gone) {
 }
 
 std::shared_ptr<BodyStream> LiveExchange::stream(Response response, UniqueFunction<void()> gone) {
-  const std::shared_ptr<Connection> connection = answered_ ? nullptr : connection_.lock();
+  std::shared_ptr<Connection> connection;
+  if (!answered_) {
+    connection = connection_.lock();
+  }
   answered_ = true;
   if (!connection || !connection->begin_stream(*this, std::move(response), std::move(gone))) {
     return std::make_shared<LiveStream>(std::weak_ptr<Connection>());

@@ -95,7 +95,11 @@ std::string sse_event(std::string_view event, std::string_view id, std::string_v
   do {  // each line of the data needs its own prefix
     const size_t end = data.find('\n');
     text.append("data: ").append(data.substr(0, end)).append("\n");
-    data = end == std::string_view::npos ? std::string_view() : data.substr(end + 1);
+    if (end == std::string_view::npos) {
+      data = std::string_view();
+    } else {
+      data = data.substr(end + 1);
+    }
   } while (!data.empty());
   return text + "\n";
 }

@@ -143,7 +143,11 @@ bool Connection::begin_stream(LiveExchange& exchange, Response response,
               stream_chunked_ ? Length::kChunked : Length::kUntilClose);
   state_ = State::kStreaming;
   set_deadline(Instant::never());
-  ping_at_ = stream_events_ ? shared_->now() + shared_->options.stream_ping : Instant::never();
+  if (stream_events_) {
+    ping_at_ = shared_->now() + shared_->options.stream_ping;
+  } else {
+    ping_at_ = Instant::never();
+  }
   gone_ = std::move(gone);
   append_chunk(first);
   flush();

@@ -13,7 +13,11 @@ bool parse_query(std::string_view text, Target& target) {
   while (!text.empty()) {
     const size_t end = text.find('&');
     const std::string_view part = text.substr(0, end);
-    text = end == std::string_view::npos ? std::string_view() : text.substr(end + 1);
+    if (end == std::string_view::npos) {
+      text = std::string_view();
+    } else {
+      text = text.substr(end + 1);
+    }
     if (part.empty()) {
       continue;
     }
@@ -35,7 +39,10 @@ std::string_view without_authority(std::string_view text) {
   for (const std::string_view scheme : {"http://", "https://"}) {
     if (text.starts_with(scheme)) {
       const size_t end = text.find_first_of("/?", scheme.size());
-      return end == std::string_view::npos ? "/" : text.substr(end);
+      if (end == std::string_view::npos) {
+        return "/";
+      }
+      return text.substr(end);
     }
   }
   return text;
@@ -171,8 +178,10 @@ bool is_universal(std::string_view header, Method method) {
 
 bool lists(const RouteText& route, const Guard& guard) {
   return std::ranges::any_of(route.parameters, [&guard](const Parameter& each) {
-    return each.in == In::kHeader ? is_word(each.name, guard.header)
-                                  : each.in == In::kQuery && each.name == guard.parameter;
+    if (each.in == In::kHeader) {
+      return is_word(each.name, guard.header);
+    }
+    return each.in == In::kQuery && each.name == guard.parameter;
   });
 }
 
@@ -248,7 +257,9 @@ Router::Match Router::find(Method method, const Target& target) {
       if (takes(route->text, Method::kHead)) {
         match.allowed.push_back(Method::kHead);
       }
-      match.route = takes(route->text, method) ? route : match.route;
+      if (takes(route->text, method)) {
+        match.route = route;
+      }
     }
   };
   const auto of_service =

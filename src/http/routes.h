@@ -25,9 +25,13 @@ template <class Context, size_t kCount, class Pointer>
 void add_routes(const RouteRow<Context> (&rows)[kCount], const Pointer& context, Router& router) {
   for (const RouteRow<Context>& row : rows) {
     router.add(row.text, [context, &row](const Request& request, const Responder& responder) {
-      Status status =
-          row.takes_any_query ? Status::success() : check_query(request, row.text.parameters);
-      status = status.ok() ? row.run(*context, request, responder) : status;
+      Status status;
+      if (!row.takes_any_query) {
+        status = check_query(request, row.text.parameters);
+      }
+      if (status.ok()) {
+        status = row.run(*context, request, responder);
+      }
       if (!status.ok()) {
         responder.fail(status);
       }

@@ -23,9 +23,10 @@ std::string http_date(Stamp wall) {
 }
 
 std::string name_of(const Router::Route* route) {
-  return route == nullptr ? "none"
-                          : std::string(http::name_of(route->text.method)) + " " +
-                                std::string(route->text.pattern);
+  if (route == nullptr) {
+    return "none";
+  }
+  return std::string(http::name_of(route->text.method)) + " " + std::string(route->text.pattern);
 }
 
 listener::Connections::Limits limits_of(const ServerOptions& options) {
@@ -44,7 +45,10 @@ listener::Connections::Limits limits_of(const ServerOptions& options) {
 // The result is never Shared::kLargeBodies.
 uint32_t flow_of(const LiveExchange& exchange) {
   const Caller* const caller = exchange.request().caller.get();
-  return caller != nullptr ? user_hash_of(caller) : user_hash_of(exchange.route()->text.pattern);
+  if (caller != nullptr) {
+    return user_hash_of(caller);
+  }
+  return user_hash_of(exchange.route()->text.pattern);
 }
 
 }  // namespace

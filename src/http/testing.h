@@ -127,7 +127,10 @@ using TestHeaders = std::vector<std::pair<std::string_view, std::string_view>>;
                                   std::string body = {}, TestHeaders headers = {}) {
   const auto exchange =
       begin(router, method, std::move(target), std::move(body), std::move(headers));
-  return exchange->answered ? exchange->answer : Response{.status = 0};
+  if (exchange->answered) {
+    return exchange->answer;
+  }
+  return Response{.status = 0};
 }
 
 }  // namespace quorate::http

@@ -91,7 +91,10 @@ bool decode_part(const std::string& bytes, T& part, Status& failure) {
 
 template <class T>
 Result<T> whole_or(const Status& failure, T whole) {
-  return failure.ok() ? Result<T>(std::move(whole)) : Result<T>(failure);
+  if (!failure.ok()) {
+    return failure;
+  }
+  return whole;
 }
 
 // Adapts `done` to the callback of gather_pages(), which passes the status and the page separately.
@@ -193,7 +196,13 @@ void join_index(const IndexList::Index& part, IndexList& list) {
   }
   found->entries += part.entries;
   const auto distance = [](IndexStage stage) {
-    return stage == IndexStage::kReady ? 0 : stage == IndexStage::kBuilding ? 1 : 2;
+    if (stage == IndexStage::kReady) {
+      return 0;
+    }
+    if (stage == IndexStage::kBuilding) {
+      return 1;
+    }
+    return 2;
   };
   if (distance(part.stage) > distance(found->stage)) {
     found->stage = part.stage;
@@ -237,12 +246,13 @@ struct Api::Join {
       // The batch was partly applied. A permanent error keeps its code, since a retry would fail
       // again. Any other error becomes kUnknownOutcome, since a retry can complete the batch.
       const bool is_final = row_of(failure.code()).retry == Retry::kNo;
-      failure =
-          is_final
-              ? failure.saying(failure.message() + "; the batch was applied in only some groups")
-              : recoded(failure, Code::kUnknownOutcome,
-                        "only part of the batch was applied: " +
-                            std::string(row_of(failure.code()).name) + ": ");
+      if (is_final) {
+        failure = failure.saying(failure.message() + "; the batch was applied in only some groups");
+      } else {
+        failure = recoded(failure, Code::kUnknownOutcome,
+                          "only part of the batch was applied: " +
+                              std::string(row_of(failure.code()).name) + ": ");
+      }
     }
     done(whole_or(failure, sum), origin);
   }
@@ -612,14 +622,19 @@ GroupId Api::only_group_of(KeyspaceId keyspace) const {
   }
   const auto found = partitions_.find(parent_keyspace(keyspace));
   const size_t count = found == partitions_.end() ? proposer_.groups() : found->second.size();
-  return count == 1 ? group_of_slot(keyspace, 0) : GroupId();
+  if (count != 1) {
+    return GroupId();
+  }
+  return group_of_slot(keyspace, 0);
 }
 
 // Each partition of a keyspace owns one contiguous range of hash slots.
 GroupId Api::group_of_slot(KeyspaceId keyspace, uint16_t slot) const {
   const auto found = partitions_.find(parent_keyspace(keyspace));
-  return found == partitions_.end() ? proposer_.group_of_slot(slot)
-                                    : found->second[slot * found->second.size() / kSlots];
+  if (found == partitions_.end()) {
+    return proposer_.group_of_slot(slot);
+  }
+  return found->second[slot * found->second.size() / kSlots];
 }
 
 std::vector<GroupId> Api::groups_of(KeyspaceId keyspace, const Range& range) const {
@@ -666,7 +681,10 @@ Status Api::permit(const Caller* caller, KeyspaceId keyspace, const redis::Comma
   const bool is_stranger =
       std::ranges::all_of(uses, [](const redis::KeyUse& use) { return use.rights == 0; }) &&
       caller->grants_in(place).empty();
-  return is_stranger ? not_permitted(*caller, command.name, "") : Status::success();
+  if (is_stranger) {
+    return not_permitted(*caller, command.name, "");
+  }
+  return Status::success();
 }
 
 redis::Access Api::access_of(const Caller* caller, KeyspaceId keyspace, uint16_t slot,

@@ -80,8 +80,10 @@ template <class T>
     return std::move(*fields);
   }
   const Status* const refusal = std::get_if<Status>(&answer);
-  return refusal != nullptr ? *refusal
-                            : Status(Code::kCorrupted, "the response belongs to another operation");
+  if (refusal == nullptr) {
+    return Status(Code::kCorrupted, "the response belongs to another operation");
+  }
+  return *refusal;
 }
 
 class Api {
@@ -127,8 +129,11 @@ class Api {
     if (query.with_value && found.item.is_collection()) {
       return done(Result<Found>(Status(Reason::kWrongType)), here.origin);
     }
-    done(found.item.found() ? Result<Found>(found) : Result<Found>(Status(Reason::kNoSuchKey)),
-         here.origin);
+    if (found.item.found()) {
+      done(Result<Found>(found), here.origin);
+    } else {
+      done(Result<Found>(Status(Reason::kNoSuchKey)), here.origin);
+    }
   }
 
   // --- Commands of Redis ---------------------------------------------------------------------
@@ -219,10 +224,16 @@ class Api {
                     DoneOf<SetKeyspace> done);
 
   [[nodiscard]] GroupId group_of(KeyspaceId keyspace, std::string_view key) const {
-    return keyspace.none() ? group_of(key) : group_in(keyspace, key);
+    if (keyspace.none()) {
+      return group_of(key);
+    }
+    return group_in(keyspace, key);
   }
   [[nodiscard]] GroupId group_of(std::string_view key) const {
-    return home_.none() ? group_in({}, key) : home_;
+    if (home_.none()) {
+      return group_in({}, key);
+    }
+    return home_;
   }
   // Returns the group of a keyspace that has one partition, and otherwise a zero GroupId.
   [[nodiscard]] GroupId only_group_of(KeyspaceId keyspace) const;

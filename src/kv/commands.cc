@@ -64,7 +64,10 @@ void encode(const Get& get, std::string& out) { (void)write_verb<Query>(get, out
 
 const Run* run_of(const Command& command) {
   const auto* const fenced = std::get_if<Fenced>(&command);
-  return fenced == nullptr ? std::get_if<Run>(&command) : std::get_if<Run>(&fenced->op);
+  if (fenced == nullptr) {
+    return std::get_if<Run>(&command);
+  }
+  return std::get_if<Run>(&fenced->op);
 }
 
 void begin_fenced(const Fence& fence, std::string& out) {
@@ -113,27 +116,31 @@ Answer decode_answer(std::string_view bytes) { return read_answer<Answer>(bytes)
 
 FieldError Lifetime::expiry_error() const {
   if (kind_ == Kind::kFor) {
-    return micros_ > 0 && micros_ <= limits::kTtlMillisMax * 1'000
-               ? FieldError()
-               : invalid("a TTL must be positive and at most a hundred years");
+    if (micros_ <= 0 || micros_ > limits::kTtlMillisMax * 1'000) {
+      return invalid("a TTL must be positive and at most a hundred years");
+    }
+    return FieldError();
   }
-  return micros_ >= 0 && micros_ <= kUntilMicrosMax
-             ? FieldError()
-             : invalid("the expiry time must lie between the years 1970 and 9999");
+  if (micros_ < 0 || micros_ > kUntilMicrosMax) {
+    return invalid("the expiry time must lie between the years 1970 and 9999");
+  }
+  return FieldError();
 }
 
 FieldError SetRange::error() const {
-  return offset <= limits::kValueBytesMax && value.size() <= limits::kValueBytesMax - offset
-             ? FieldError()
-             : too_large("a value must have at most 8 MiB");
+  if (offset > limits::kValueBytesMax || value.size() > limits::kValueBytesMax - offset) {
+    return too_large("a value must have at most 8 MiB");
+  }
+  return FieldError();
 }
 
 // Only the total size is checked here. The arguments of each Redis command are checked when it
 // runs.
 FieldError Run::error() const {
-  return commands.size() + otherwise.size() + answer.size() <= limits::kRequestBytesMax
-             ? FieldError()
-             : too_large("the commands exceed the size limit of a request");
+  if (commands.size() + otherwise.size() + answer.size() > limits::kRequestBytesMax) {
+    return too_large("the commands exceed the size limit of a request");
+  }
+  return FieldError();
 }
 
 Status Run::check_known() const {
@@ -191,12 +198,17 @@ FieldError RateLimit::error() const {
   if (period <= Duration()) {
     return invalid("the period must be positive and at most a hundred years");
   }
-  return cost <= burst ? FieldError() : invalid("'cost' must not be larger than 'burst'");
+  if (cost > burst) {
+    return invalid("'cost' must not be larger than 'burst'");
+  }
+  return FieldError();
 }
 
 FieldError CreateIndex::error() const {
-  return check_path(path).ok() ? FieldError()
-                               : invalid("'field' must be field names separated by dots");
+  if (!check_path(path).ok()) {
+    return invalid("'field' must be field names separated by dots");
+  }
+  return FieldError();
 }
 
 Stamp Lifetime::end(Stamp at, Stamp current) const {
@@ -243,7 +255,9 @@ Result<FindBounds> bounds_of(const ValueRange& range) {
   }
   if (!end.empty()) {
     bounds.end = to->empty() ? *below : prefix_end(*to);
-    bounds.begin = begin.empty() ? begin_of_kind(end) : bounds.begin;
+    if (begin.empty()) {
+      bounds.begin = begin_of_kind(end);
+    }
   }
   return bounds;
 }

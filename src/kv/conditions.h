@@ -40,7 +40,10 @@ class Lifetime {
     }
   }
   [[nodiscard]] FieldError error() const {
-    return kind_ >= Kind::kFor ? expiry_error() : FieldError();
+    if (kind_ < Kind::kFor) {
+      return FieldError();
+    }
+    return expiry_error();
   }
   bool operator==(const Lifetime&) const = default;
 

@@ -45,7 +45,9 @@ void Form::read_field(Field field, std::string_view& text) {
 
 void Form::read_field(Field field, uint64_t& number) {
   field.is_required = &field.rule == &SetRange::kOffset;
-  number = field.rule.preset == 0 ? number : field.rule.preset;
+  if (field.rule.preset != 0) {
+    number = field.rule.preset;
+  }
   if (!field.rule.internal) {
     number = source_.number(field).value_or(number);
   }
@@ -59,8 +61,11 @@ void Form::read_field(const Field& field, bool& flag) {
   if (field.rule.internal) {
     return;
   }
-  flag = &field.rule == &kUnlessKeysOnly ? !source_.flag({"keys_only", field.rule}).value_or(!flag)
-                                         : source_.flag(field).value_or(flag);
+  if (&field.rule == &kUnlessKeysOnly) {
+    flag = !source_.flag({"keys_only", field.rule}).value_or(!flag);
+  } else {
+    flag = source_.flag(field).value_or(flag);
+  }
 }
 
 void Form::read_field(const Field& field, Duration& duration) {
@@ -93,7 +98,9 @@ void Form::read_field(Field field, std::vector<PutMany::Item>& items) {
 
 void Form::read_field(const Field& field, Lifetime& lifetime) {
   const std::optional<Duration> ttl = source_.duration({"ttl", kTtl});
-  lifetime = ttl ? Lifetime::lasting(*ttl) : lifetime;
+  if (ttl) {
+    lifetime = Lifetime::lasting(*ttl);
+  }
   if (&field.rule == &kTtlOrKeep) {
     if (source_.flag({"keep_ttl", field.rule}).value_or(false)) {
       refuse_if(ttl.has_value(), "give either 'ttl' or 'keep_ttl', not both");
@@ -141,8 +148,11 @@ void Form::read_field(const Field&, Range& range) {
   const auto end = source_.text({"end", kRangeEnd});
   refuse_if(prefix && (start || end), "give 'prefix', or 'start' and 'end', not both");
   has_empty_end_ = end == "";
-  range = prefix ? Range{*prefix, texts_.emplace_front(prefix_end(*prefix))}
-                 : Range{start.value_or(""), end.value_or("")};
+  if (prefix) {
+    range = Range{*prefix, texts_.emplace_front(prefix_end(*prefix))};
+  } else {
+    range = Range{start.value_or(""), end.value_or("")};
+  }
 }
 
 // Deleting every key requires the flag `all`, so that a forgotten or empty prefix cannot do it.

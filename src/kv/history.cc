@@ -86,10 +86,18 @@ void History::write(const Entry& entry, uint64_t skipped, Stamp before, Bytes& o
   const Change& change = entry.change;
   const bool has_end = entry.expires != Stamp::never();
   unsigned tag = static_cast<unsigned>(change.type) << kTypeShift;
-  tag |= change.had_previous ? kHadPrevious : 0u;
-  tag |= entry.packed.value > 0 ? kValueIsPacked : 0u;
-  tag |= entry.packed.previous > 0 ? kPreviousIsPacked : 0u;
-  tag |= has_end ? kEnds : 0u;
+  if (change.had_previous) {
+    tag |= kHadPrevious;
+  }
+  if (entry.packed.value > 0) {
+    tag |= kValueIsPacked;
+  }
+  if (entry.packed.previous > 0) {
+    tag |= kPreviousIsPacked;
+  }
+  if (has_end) {
+    tag |= kEnds;
+  }
   Pen pen(out.open_end(kFieldsBytesMax + change.key.size() + change.value.size() +
                        change.previous.size()));
   pen.u8(static_cast<uint8_t>(tag));
@@ -205,7 +213,9 @@ void History::return_to(const Mark& mark) {
     stored_ = block.before;
     blocks_.pop_back();
   }
-  begin_ = blocks_.empty() ? mark.stored : begin_;
+  if (blocks_.empty()) {
+    begin_ = mark.stored;
+  }
   end_ = mark.end;
   stored_ = mark.stored;
   last_ = mark.last;
@@ -268,7 +278,9 @@ void History::read(const Changes& query, ChangeList& list,
     list.through = change.revision;
     return true;
   });
-  list.through = is_complete ? std::max(list.through, end_) : list.through;
+  if (is_complete) {
+    list.through = std::max(list.through, end_);
+  }
 }
 
 }  // namespace quorate::kv

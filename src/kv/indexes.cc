@@ -111,19 +111,28 @@ uint16_t free_number(std::span<const SecondaryIndexes::Index> indexes) {
 
 std::span<const SecondaryIndexes::Index> SecondaryIndexes::of(KeyspaceId keyspace) const {
   const auto found = indexes_.find(keyspace);
-  return found == indexes_.end() ? std::span<const Index>() : found->second;
+  if (found == indexes_.end()) {
+    return std::span<const Index>();
+  }
+  return found->second;
 }
 
 std::span<SecondaryIndexes::Index> SecondaryIndexes::changeable(KeyspaceId keyspace) {
   const auto found = indexes_.find(keyspace);
-  return found == indexes_.end() ? std::span<Index>() : found->second;
+  if (found == indexes_.end()) {
+    return std::span<Index>();
+  }
+  return found->second;
 }
 
 const SecondaryIndexes::Index* SecondaryIndexes::find(KeyspaceId keyspace,
                                                       std::string_view name) const {
   const std::span<const Index> all = of(keyspace);
   const auto found = std::ranges::find(all, name, &Index::name);
-  return found == all.end() ? nullptr : &*found;
+  if (found == all.end()) {
+    return nullptr;
+  }
+  return &*found;
 }
 
 Result<const SecondaryIndexes::Index*> SecondaryIndexes::find_ready(KeyspaceId keyspace,

@@ -19,7 +19,10 @@ int hex_value(char c) {
     return c - '0';
   }
   const char lower = static_cast<char>(c | 0x20);
-  return lower >= 'a' && lower <= 'f' ? lower - 'a' + 10 : -1;
+  if (lower < 'a' || lower > 'f') {
+    return -1;
+  }
+  return lower - 'a' + 10;
 }
 
 // REQUIRES: `text` has four hex digits at `at`.
@@ -207,7 +210,10 @@ class Walk {
   [[nodiscard]] size_t escape(size_t at) const {
     const char c = at + 1 < left_.size() ? left_[at + 1] : '\0';
     if (c != 'u') {
-      return std::string_view("\"\\/bfnrt").find(c) == std::string_view::npos ? 0 : 2;
+      if (std::string_view("\"\\/bfnrt").find(c) == std::string_view::npos) {
+        return 0;
+      }
+      return 2;
     }
     if (at + 6 > left_.size()) {
       return 0;
@@ -271,7 +277,10 @@ class Walk {
 
   static constexpr size_t kBuckets = 64;
   static size_t bucket_of(std::string_view name) {
-    return name.empty() ? 0 : (name.size() * 11 + static_cast<uint8_t>(name.back())) % kBuckets;
+    if (name.empty()) {
+      return 0;
+    }
+    return (name.size() * 11 + static_cast<uint8_t>(name.back())) % kBuckets;
   }
 
   std::string_view left_;
@@ -368,11 +377,12 @@ std::string unescape(std::string_view text) {
 Status check_path(std::string_view path) {
   const bool has_empty_name = path.empty() || path.front() == '.' || path.back() == '.' ||
                               path.find("..") != std::string_view::npos;
-  return has_empty_name || path.size() > limits::kKvIndexPathBytesMax
-             ? Status(Code::kInvalidArgument,
-                      "a path must be field names separated by dots, of at most " +
-                          std::to_string(limits::kKvIndexPathBytesMax) + " bytes")
-             : Status::success();
+  if (has_empty_name || path.size() > limits::kKvIndexPathBytesMax) {
+    return Status(Code::kInvalidArgument,
+                  "a path must be field names separated by dots, of at most " +
+                      std::to_string(limits::kKvIndexPathBytesMax) + " bytes");
+  }
+  return Status::success();
 }
 
 }  // namespace quorate::kv

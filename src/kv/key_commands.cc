@@ -47,8 +47,10 @@ inline Status KeyCommands::find_if(KeyHandle& handle, const Condition& condition
   if (with_previous || condition.kind == Condition::Kind::kValue) {
     keys_.open(handle);
   }
-  return condition.kind == Condition::Kind::kNone ? Status::success()
-                                                  : condition.check(handle.item.as_redis_key());
+  if (condition.kind == Condition::Kind::kNone) {
+    return Status::success();
+  }
+  return condition.check(handle.item.as_redis_key());
 }
 
 // Writes the key, and sends the same keyspace notifications as a Redis SET.
@@ -167,7 +169,11 @@ Status KeyCommands::check_work(const PutMany& command, Stamp at) const {
     const auto [size, is_first] = sizes.try_emplace(item.key);
     if (is_first) {
       const KeyRecord old = keys_.read(command.keyspace, item.key, at);
-      size->second = old.item.is_collection() ? old.stored.size() : old.item.value_bytes;
+      if (old.item.is_collection()) {
+        size->second = old.stored.size();
+      } else {
+        size->second = old.item.value_bytes;
+      }
     }
     const uint64_t bytes = item.value.size();
     work += bytes * (bytes >= limits::kKvCompressAboveDefault ? kLargeWork : 1) +
@@ -178,8 +184,10 @@ Status KeyCommands::check_work(const PutMany& command, Stamp at) const {
     return Status(Code::kTooLarge,
                   "the command would write or copy too much at once; do it in several steps");
   }
-  return keys_.work() + work > limits::kKvEntryWorkBytesMax ? Status(Reason::kOverloaded)
-                                                            : Status::success();
+  if (keys_.work() + work > limits::kKvEntryWorkBytesMax) {
+    return Status(Reason::kOverloaded);
+  }
+  return Status::success();
 }
 
 Answer KeyCommands::run(const DeleteRange& command, const ApplyContext& context) {
@@ -268,9 +276,10 @@ bool holds(const Keys& keys, const Compare& compare, KeyspaceId keyspace, Stamp 
     case Compare::What::kValue: break;
   }
   std::string unpacked;
-  return item.found() && !item.is_collection()
-             ? relates(compare.relation, opened(record, unpacked).value, compare.value)
-             : compare.relation == Compare::Relation::kNotEqual;
+  if (item.found() && !item.is_collection()) {
+    return relates(compare.relation, opened(record, unpacked).value, compare.value);
+  }
+  return compare.relation == Compare::Relation::kNotEqual;
 }
 
 // ---- fences -------------------------------------------------------------------------------------

@@ -22,7 +22,10 @@ Item KeyQueries::shown(const KeyRecord& record, bool with_value) const {
     item.value = {};
     return item;
   }
-  return record.is_packed ? opened(record, unpacked_.emplace_back()) : record.item;
+  if (record.is_packed) {
+    return opened(record, unpacked_.emplace_back());
+  }
+  return record.item;
 }
 
 Item KeyQueries::get(KeyspaceId keyspace, std::string_view key, Stamp now) const {
@@ -41,7 +44,10 @@ Answer KeyQueries::answer(const Get& query, Stamp now) const {
   if (query.with_value && item.is_collection()) {
     return Status(Reason::kWrongType);
   }
-  return item.found() ? Answer(Found{item}) : Status(Reason::kNoSuchKey);
+  if (!item.found()) {
+    return Status(Reason::kNoSuchKey);
+  }
+  return Found{item};
 }
 
 Answer KeyQueries::answer(const GetMany& query, Stamp now) const {
@@ -63,7 +69,10 @@ Answer KeyQueries::answer(const GetMany& query, Stamp now) const {
 Answer KeyQueries::answer(const Scan& scan, Stamp now) const {
   const TableKey begin(scan.keyspace, RecordKind::kKey, scan.range.begin);
   const TableKey end(scan.keyspace, RecordKind::kKey, scan.range.end);
-  const std::string behind = scan.range.end.empty() ? prefix_end(begin.prefix()) : "";
+  std::string behind;
+  if (scan.range.end.empty()) {
+    behind = prefix_end(begin.prefix());
+  }
   const std::string_view limit_key = scan.range.end.empty() ? behind : end.view();
   const uint64_t items_max = bounded(scan.limit, limits::kScanItemsMax);
   const uint64_t bytes_max = bounded(scan.bytes_max, limits::kScanBytesMax);
@@ -116,9 +125,10 @@ Status KeyQueries::check_position(const History& source, Revision after) const {
     return Status(Code::kPreconditionFailed, "compacted: the history begins after revision " +
                                                  std::to_string(source.begin().value()));
   }
-  return after > revision()
-             ? Status(Code::kInvalidArgument, "the group has not reached that revision")
-             : Status::success();
+  if (after > revision()) {
+    return Status(Code::kInvalidArgument, "the group has not reached that revision");
+  }
+  return Status::success();
 }
 
 Answer KeyQueries::answer(const Changes& query, Stamp) const {
@@ -127,7 +137,9 @@ Answer KeyQueries::answer(const Changes& query, Stamp) const {
                                                 : query.after));
   ChangeList list;
   history().read(query, list, unpacked_);
-  list.through = MUTANT(watch_skips_what_is_left) ? revision() : list.through;
+  if (MUTANT(watch_skips_what_is_left)) {
+    list.through = revision();
+  }
   list.revision = revision();
   list.is_dropped = list.through == revision() && is_removed(query.keyspace);
   return list;
@@ -141,7 +153,9 @@ Answer KeyQueries::answer(const Trail& query, Stamp) const {
   PageRoom room(query.bytes_max);
   const bool is_complete = source.visit(query.after, [&](const History::Entry& entry) {
     Change change = entry.change;
-    change.value = change.kind >= Change::Kind::kMessage ? change.value : std::string_view();
+    if (change.kind < Change::Kind::kMessage) {
+      change.value = std::string_view();
+    }
     change.previous = {};
     change.had_previous = false;
     if (trailed.entries.size() == max ||
@@ -152,7 +166,9 @@ Answer KeyQueries::answer(const Trail& query, Stamp) const {
     trailed.entries.push_back({entry.keyspace, change});
     return true;
   });
-  trailed.through = is_complete ? revision() : trailed.through;
+  if (is_complete) {
+    trailed.through = revision();
+  }
   return trailed;
 }
 

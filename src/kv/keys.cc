@@ -253,7 +253,9 @@ void Keys::remove(KeyHandle& handle, Change::Kind kind, bool keeps_rows) {
     log_.bump_wake_count();  // XREADGROUP clients must unblock when their stream is deleted
   }
   work_ += handle.stored.size() / kRemovedPerWork;
-  expired_keys_ += kind == Change::Kind::kExpire && !log_.is_speculating() ? 1 : 0;
+  if (kind == Change::Kind::kExpire && !log_.is_speculating()) {
+    ++expired_keys_;
+  }
   log_.append({.keyspace = handle.keyspace,
                .change = {.kind = kind,
                           .key = handle.name,
@@ -412,7 +414,10 @@ void Keys::clear() {
 // machines on first use, so one that was never written (revision 0) must not affect the hash.
 uint64_t Keys::digest() const {
   const Revision revision = log_.revision();
-  return revision.none() ? table_.digest() : table_.digest() + mix64(revision.value());
+  if (revision.none()) {
+    return table_.digest();
+  }
+  return table_.digest() + mix64(revision.value());
 }
 
 void Keys::check_field_ttls(std::string_view table_key, const KeyRecord& record) const {
@@ -446,7 +451,9 @@ void Keys::check_invariants() const {
       ASSERT(item.created <= item.modified && item.modified <= log_.revision());
       ASSERT(item.is_collection() || item.value.size() == item.value_bytes);
       check_field_ttls(at.key(), record);
-      with_field_ttls += record.fields_expire == Stamp::never() ? 0 : 1;
+      if (record.fields_expire != Stamp::never()) {
+        ++with_field_ttls;
+      }
       counted[parts.keyspace].add(amount_of(parts.name, record, 1));
     } else if (parts.kind == RecordKind::kSpace && !is_mark(parts)) {
       counted.try_emplace(parts.keyspace);

@@ -62,11 +62,12 @@ Status check_name(const std::string& name) {
     return (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z') || (c >= '0' && c <= '9') || c == '-' ||
            c == '_' || c == '.';
   };
-  return !name.empty() && name.size() <= limits::kNameBytesMax &&
-                 std::all_of(name.begin(), name.end(), is_good)
-             ? Status::success()
-             : Status(Code::kInvalidArgument,
-                      "a keyspace name must have 1 to 255 letters, digits, '-', '_' and '.'");
+  if (name.empty() || name.size() > limits::kNameBytesMax ||
+      !std::all_of(name.begin(), name.end(), is_good)) {
+    return Status(Code::kInvalidArgument,
+                  "a keyspace name must have 1 to 255 letters, digits, '-', '_' and '.'");
+  }
+  return Status::success();
 }
 
 uint64_t share_of(uint64_t quota, size_t groups) { return (quota + groups - 1) / groups; }
@@ -91,8 +92,10 @@ meta::ChangeObject change_of(const Keyspace& keyspace) {
 Result<Keyspace> catalogued(const meta::Answer& answer) {
   RETURN_IF_ERROR(answer);
   const auto* found = std::get_if<meta::ObjectFound>(&*answer);
-  return found == nullptr ? Result<Keyspace>(Status(Code::kCorrupted, "unexpected response type"))
-                          : catalogued(found->object);
+  if (found == nullptr) {
+    return Status(Code::kCorrupted, "unexpected response type");
+  }
+  return catalogued(found->object);
 }
 
 }  // namespace
@@ -157,13 +160,18 @@ std::optional<Keyspace> Keyspaces::find_here(const std::string& name) const {
   const LocalRead here =
       proposer_.read_here(meta::kMetaGroup, ServiceId::kMeta, {Consistency::kEventual, {}});
   const auto* const state = typed<meta::State>(here.machine);
-  const std::optional<meta::Object> object =
-      state == nullptr ? std::nullopt : state->object(ServiceId::kKv, name);
+  std::optional<meta::Object> object;
+  if (state != nullptr) {
+    object = state->object(ServiceId::kKv, name);
+  }
   if (!object.has_value()) {
     return std::nullopt;
   }
   Result<Keyspace> keyspace = catalogued(*object);
-  return keyspace.ok() ? std::optional<Keyspace>(std::move(*keyspace)) : std::nullopt;
+  if (!keyspace.ok()) {
+    return std::nullopt;
+  }
+  return std::move(*keyspace);
 }
 
 void Keyspaces::resolve(const std::string& name, Done<KeyspaceId> done, bool is_internal) {
@@ -243,34 +251,36 @@ void Keyspaces::find_catalogued(const std::string& name, Done<Keyspace> done, bo
 }
 
 void Keyspaces::list(const std::string& after, uint32_t limit, Done<List> done, ReadMode mode) {
-  meta_.query(
-      meta::ListObjects{ServiceId::kKv, after, limit}, mode,
-      [after, done = std::move(done)](const meta::Answer& answer, const Origin&) mutable {
-        const auto* found = answer.ok() ? std::get_if<meta::ObjectList>(&*answer) : nullptr;
-        if (found == nullptr) {
-          done(answer.ok() ? Status(Code::kCorrupted, "unexpected response type") : answer.status(),
-               {});
-          return;
-        }
-        List list{.keyspaces = {}, .more = found->more};
-        // The default keyspace exists even if it was never stored. Insert it in sort order.
-        bool has_default = after >= kDefaultKeyspace;
-        for (const meta::Object& object : found->objects) {
-          if (!has_default && object.name >= kDefaultKeyspace) {
-            has_default = true;
-            if (!is_default(object.name)) {
-              list.keyspaces.push_back(default_keyspace());
-            }
-          }
-          if (Result<Keyspace> keyspace = catalogued(object); keyspace.ok()) {
-            list.keyspaces.push_back(std::move(*keyspace));
-          }
-        }
-        if (!has_default && !found->more) {
-          list.keyspaces.push_back(default_keyspace());
-        }
-        done({}, list);
-      });
+  meta_.query(meta::ListObjects{ServiceId::kKv, after, limit}, mode,
+              [after, done = std::move(done)](const meta::Answer& answer, const Origin&) mutable {
+                const auto* found = answer.ok() ? std::get_if<meta::ObjectList>(&*answer) : nullptr;
+                if (found == nullptr) {
+                  if (answer.ok()) {
+                    done(Status(Code::kCorrupted, "unexpected response type"), {});
+                  } else {
+                    done(answer.status(), {});
+                  }
+                  return;
+                }
+                List list{.keyspaces = {}, .more = found->more};
+                // The default keyspace exists even if it was never stored. Insert it in sort order.
+                bool has_default = after >= kDefaultKeyspace;
+                for (const meta::Object& object : found->objects) {
+                  if (!has_default && object.name >= kDefaultKeyspace) {
+                    has_default = true;
+                    if (!is_default(object.name)) {
+                      list.keyspaces.push_back(default_keyspace());
+                    }
+                  }
+                  if (Result<Keyspace> keyspace = catalogued(object); keyspace.ok()) {
+                    list.keyspaces.push_back(std::move(*keyspace));
+                  }
+                }
+                if (!has_default && !found->more) {
+                  list.keyspaces.push_back(default_keyspace());
+                }
+                done({}, list);
+              });
 }
 
 // ---- create, change ----------------------------------------------------------------------------
@@ -330,7 +340,11 @@ void Keyspaces::change(const std::string& name, const Wishes& wishes, Done<Keysp
   const auto shared = std::make_shared<Done<Keyspace>>(std::move(done));
   find(name, [this, wishes, shared](const Status& status, const Keyspace& found) {
     if (!status.ok() || found.settings.stage == KeyspaceSettings::Stage::kDropping) {
-      (*shared)(status.ok() ? no_such(found.name) : status, {});
+      if (status.ok()) {
+        (*shared)(no_such(found.name), {});
+      } else {
+        (*shared)(status, {});
+      }
       return;
     }
     KeyspaceSettings settings = found.settings;
@@ -436,7 +450,11 @@ void Keyspaces::drop(const std::string& name, Done<Keyspace> done) {
                   if (region.status().code() == Code::kNotFound) {
                     return begin_drop(found, shared);
                   }
-                  (*shared)(region.ok() ? has_region(found.name) : region.status(), {});
+                  if (region.ok()) {
+                    (*shared)(has_region(found.name), {});
+                  } else {
+                    (*shared)(region.status(), {});
+                  }
                 });
   });
 }

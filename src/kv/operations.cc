@@ -185,11 +185,17 @@ Operations::Decoder::Kind Operations::append(const Txn::Op& op, std::string& com
   const auto append_one = [&commands]<class V>(const V& verb) {
     append_row(verb, commands);
     using T = typename V::Answer;
-    return std::is_same_v<T, Found>     ? Decoder::Kind::kFound
-           : std::is_same_v<T, Written> ? Decoder::Kind::kWritten
-           : std::is_same_v<T, Removed> ? Decoder::Kind::kRemoved
-           : std::is_same_v<T, Touched> ? Decoder::Kind::kTouched
-                                        : Decoder::Kind::kCounted;
+    if constexpr (std::is_same_v<T, Found>) {
+      return Decoder::Kind::kFound;
+    } else if constexpr (std::is_same_v<T, Written>) {
+      return Decoder::Kind::kWritten;
+    } else if constexpr (std::is_same_v<T, Removed>) {
+      return Decoder::Kind::kRemoved;
+    } else if constexpr (std::is_same_v<T, Touched>) {
+      return Decoder::Kind::kTouched;
+    } else {
+      return Decoder::Kind::kCounted;
+    }
   };
   return std::visit(append_one, op);
 }

@@ -47,7 +47,9 @@ bool take_apart(std::string_view text, Number& number) {
   const std::string_view mantissa = text.substr(0, mark);
   const size_t point = std::min(mantissa.find('.'), mantissa.size());
   number.digits = mantissa.substr(0, point);
-  number.digits += point < mantissa.size() ? mantissa.substr(point + 1) : "";
+  if (point < mantissa.size()) {
+    number.digits += mantissa.substr(point + 1);
+  }
   const size_t first = number.digits.find_first_not_of('0');
   if (first == std::string::npos) {
     number.digits.clear();
@@ -104,7 +106,10 @@ bool append_string(std::string_view text, std::string& out) {
 size_t number_size(std::string_view bytes, char end) {
   constexpr size_t kBegin = 1 + sizeof(uint16_t);
   const size_t at = bytes.size() < kBegin ? std::string_view::npos : bytes.find(end, kBegin);
-  return at == std::string_view::npos || at == kBegin ? 0 : at + 1;
+  if (at == std::string_view::npos || at == kBegin) {
+    return 0;
+  }
+  return at + 1;
 }
 
 size_t string_size(std::string_view bytes) {
@@ -112,7 +117,10 @@ size_t string_size(std::string_view bytes) {
   while (at != std::string_view::npos && at + 1 < bytes.size() && bytes[at + 1] == '\xff') {
     at = bytes.find('\0', at + 2);
   }
-  return at == std::string_view::npos || at + 1 >= bytes.size() || bytes[at + 1] != 1 ? 0 : at + 2;
+  if (at == std::string_view::npos || at + 1 >= bytes.size() || bytes[at + 1] != 1) {
+    return 0;
+  }
+  return at + 2;
 }
 
 }  // namespace

@@ -37,7 +37,10 @@ struct Item {
   [[nodiscard]] bool found() const { return version != 0; }
   // The expiry time in Unix microseconds; 0 if the key has no TTL or does not exist.
   [[nodiscard]] uint64_t ends() const {
-    return !found() || expires == Stamp::never() ? 0 : static_cast<uint64_t>(expires.micros());
+    if (!found() || expires == Stamp::never()) {
+      return 0;
+    }
+    return static_cast<uint64_t>(expires.micros());
   }
   [[nodiscard]] redis::Key as_redis_key() const {
     return {found(),          type,        value, expires, version, created.value(),

@@ -30,7 +30,10 @@ namespace quorate::kv {
 inline constexpr uint32_t kExtraDatabases = redis::kDatabases - 1;
 inline constexpr uint32_t kBeforeDatabases = limits::kKeyspacesMax - kExtraDatabases;
 [[nodiscard]] constexpr KeyspaceId keyspace_of(KeyspaceId parent, redis::Db db) {
-  return db == 0 ? parent : KeyspaceId(kBeforeDatabases + parent.value() * kExtraDatabases + db);
+  if (db == 0) {
+    return parent;
+  }
+  return KeyspaceId(kBeforeDatabases + parent.value() * kExtraDatabases + db);
 }
 [[nodiscard]] constexpr redis::Db db_of(KeyspaceId keyspace) {
   return static_cast<redis::Db>(keyspace.value() <= kBeforeDatabases
@@ -39,9 +42,10 @@ inline constexpr uint32_t kBeforeDatabases = limits::kKeyspacesMax - kExtraDatab
                                           1);
 }
 [[nodiscard]] constexpr KeyspaceId parent_keyspace(KeyspaceId keyspace) {
-  return keyspace.value() <= kBeforeDatabases
-             ? keyspace
-             : KeyspaceId((keyspace.value() - kBeforeDatabases - 1) / kExtraDatabases);
+  if (keyspace.value() <= kBeforeDatabases) {
+    return keyspace;
+  }
+  return KeyspaceId((keyspace.value() - kBeforeDatabases - 1) / kExtraDatabases);
 }
 inline constexpr uint32_t kDatabaseIdMax =
     keyspace_of(KeyspaceId(kBeforeDatabases), kExtraDatabases).value();

@@ -217,7 +217,10 @@ struct KeyRecord {
   Stamp fields_expire = Stamp::never();  // see redis::Key
   // The bytes that compression has saved.
   [[nodiscard]] int64_t saved() const {
-    return is_packed ? static_cast<int64_t>(item.value_bytes - stored.size()) : 0;
+    if (!is_packed) {
+      return 0;
+    }
+    return static_cast<int64_t>(item.value_bytes - stored.size());
   }
 };
 

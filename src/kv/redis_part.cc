@@ -68,7 +68,12 @@ bool can_be_undone(const Command& command) {
          !std::holds_alternative<DropIndex>(command);
 }
 
-Answer answer_of(Result<Ran> ran) { return ran.ok() ? Answer(std::move(*ran)) : ran.status(); }
+Answer answer_of(Result<Ran> ran) {
+  if (!ran.ok()) {
+    return ran.status();
+  }
+  return std::move(*ran);
+}
 
 // Stops a speculatively executed script as soon as its recorded writes (`effects`) are too large
 // for one Raft proposal. A running script calls its Yielder periodically. This class first passes
@@ -119,11 +124,20 @@ bool may_have_come_and_gone(const Run& run, const History& history) {
   return is_found;
 }
 
+void configure_session(const Run& run, redis::Session& session) {
+  session.db = run.db;
+  session.level = run.level;
+  session.seed = run.seed;
+  session.may_block = run.kind == Run::Kind::kBlocking;
+}
+
 }  // namespace
 
 Effort RedisPart::effort_of(std::string_view command) {
-  const size_t position =
-      command.size() < 2 ? 0 : static_cast<uint8_t>(command.front()) & verb_tag::kPositionMask;
+  size_t position = 0;
+  if (command.size() >= 2) {
+    position = static_cast<uint8_t>(command.front()) & verb_tag::kPositionMask;
+  }
   if (position == position_of<Run, Command>()) {
     // The byte after the tag is Run::is_speculative, so the command need not be decoded.
     return command[1] != 0 ? Effort::kSpeculative : Effort::kLong;
@@ -131,7 +145,10 @@ Effort RedisPart::effort_of(std::string_view command) {
   if (position == position_of<Fenced, Command>()) {
     const Result<Command> decoded = decode_command(command);
     const Run* const run = decoded.ok() ? run_of(*decoded) : nullptr;
-    return run != nullptr && run->is_speculative ? Effort::kSpeculative : Effort::kLong;
+    if (run != nullptr && run->is_speculative) {
+      return Effort::kSpeculative;
+    }
+    return Effort::kLong;
   }
   const bool may_yield = command.size() >= SecondaryIndexes::kLargeDocumentBytes ||
                          position == position_of<Release, Command>() ||
@@ -276,10 +293,7 @@ bool RedisPart::conditions_hold(const Run& run, Stamp now) const {
 Result<Ran> RedisPart::perform(const Run& run, redis::Session& session) {
   reuse(replies_);
   redis::Reply reply(replies_, run.is_resp3 ? 3 : 2, limits::kRedisReplyBytesMax);
-  session.db = run.db;
-  session.level = run.level;
-  session.seed = run.seed;
-  session.may_block = run.kind == Run::Kind::kBlocking;
+  configure_session(run, session);
   has_unacked_pop_ = false;
   const uint64_t decompressed_bytes = decompressed_by_compares(run, session.now);
   if (decompressed_bytes > limits::kKvWorkBytesMax) {
@@ -300,7 +314,9 @@ Result<Ran> RedisPart::perform(const Run& run, redis::Session& session) {
   for (Reader reader(ran.held ? run.commands : run.otherwise);
        redis::read_command(reader, words_);) {
     if (keys_.work() > work_max) {
-      ran.end = is_atomic ? Ran::End::kTooLong : ran.end;
+      if (is_atomic) {
+        ran.end = Ran::End::kTooLong;
+      }
       break;
     }
     if (!is_atomic && session.store != nullptr) {
@@ -541,7 +557,11 @@ void RedisStore::add_unacked_pop(redis::Db db, std::string_view command) {
 
 void RedisStore::begin() {
   if (depth_++ == 0) {
-    used_before_ = has_quota() ? keys_.spaces().against_quota(parent_) : Amount();
+    if (has_quota()) {
+      used_before_ = keys_.spaces().against_quota(parent_);
+    } else {
+      used_before_ = Amount();
+    }
     drains_.reset();
     nominal_bytes_before_ = nominal_bytes(keys_.table());
     table_memory_bytes_before_ = table_memory_bytes();
@@ -688,8 +708,10 @@ class VictimSampler {
       return 0;
     }
     // Among keys of the same frequency, LFU evicts the least recently used one.
-    const int64_t frequency =
-        policy_.ends_with("lfu") ? eviction_.frequency_of(table_key, now_) : 0;
+    int64_t frequency = 0;
+    if (policy_.ends_with("lfu")) {
+      frequency = eviction_.frequency_of(table_key, now_);
+    }
     return (frequency << 32) - eviction_.age_of(table_key, now_);
   }
 
@@ -798,7 +820,9 @@ Answer RedisPart::run(const Evict& command, const ApplyContext& context) {
       ++settled.steps;
     }
   }
-  evicted_keys_ += log_.is_speculating() ? 0 : settled.steps;
+  if (!log_.is_speculating()) {
+    evicted_keys_ += settled.steps;
+  }
   return settled;
 }
 
@@ -823,9 +847,10 @@ Answer RedisPart::run(const Shrink& command, const ApplyContext& context) {
 uint64_t RedisPart::bytes_over_goal() const {
   const std::optional<Eviction::Goal>& goal = rows_.eviction().goal();
   const uint64_t bytes = nominal_bytes(keys_.table());
-  return goal.has_value() && bytes > goal->target && keys_.spaces().evictable_bytes() > 0
-             ? bytes - goal->target
-             : 0;
+  if (!goal.has_value() || bytes <= goal->target || keys_.spaces().evictable_bytes() == 0) {
+    return 0;
+  }
+  return bytes - goal->target;
 }
 
 bool RedisPart::must_evict(KeyspaceId parent) const {
@@ -930,9 +955,11 @@ std::string RedisPart::expire_fields_command(Stamp now) const {
 Stamp RedisPart::next_due() const {
   const bool has_work = rows_.has_garbage() || !rows_.listeners().empty() || is_eviction_due();
   const std::optional<Eviction::Goal>& goal = rows_.eviction().goal();
-  return has_work ? Stamp()
-                  : std::min({rows_.next_pop_expiry(), keys_.fields_due().next(),
-                              goal.has_value() ? goal->end : Stamp::never()});
+  if (has_work) {
+    return Stamp();
+  }
+  return std::min({rows_.next_pop_expiry(), keys_.fields_due().next(),
+                   goal.has_value() ? goal->end : Stamp::never()});
 }
 
 DueStep RedisPart::due_step(Stamp now, const Heard& heard, uint64_t sweep_items) const {

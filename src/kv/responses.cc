@@ -5,7 +5,10 @@ namespace quorate::kv {
 namespace {
 
 ShownItem shown_previous(const Item& item) {
-  return item.found() ? ShownItem::of({}, item, true) : ShownItem();
+  if (!item.found()) {
+    return ShownItem();
+  }
+  return ShownItem::of({}, item, true);
 }
 
 }  // namespace

@@ -159,7 +159,9 @@ uint64_t Rows::sweep(uint64_t max) {
     const std::string key(table_.at_or_after(kGarbage).key());
     if (erase_rows(std::string_view(key).substr(2), left)) {
       erase(key);
-      left -= left > 0 ? 1 : 0;
+      if (left > 0) {
+        --left;
+      }
     }
   }
   return max - left;
@@ -204,7 +206,10 @@ std::vector<std::string_view> Rows::expired_pop_ids(Stamp now) const {
 
 uint64_t Rows::subscriptions_of(uint64_t listener) const {
   const auto found = listeners_.find(listener);
-  return found == listeners_.end() ? 0 : found->second.rows.size();
+  if (found == listeners_.end()) {
+    return 0;
+  }
+  return found->second.rows.size();
 }
 
 uint64_t Rows::unsubscribe(uint64_t listener) {

@@ -116,7 +116,10 @@ const SpaceRecord& Spaces::record(KeyspaceId keyspace) const {
 }
 
 Status Spaces::check_lives(KeyspaceId keyspace) const {
-  return lives(keyspace) ? Status::success() : Status(Reason::kKeyspaceDropped);
+  if (!lives(keyspace)) {
+    return Status(Reason::kKeyspaceDropped);
+  }
+  return Status::success();
 }
 
 std::vector<KeyspaceId> Spaces::being_removed() const {
@@ -195,8 +198,10 @@ uint64_t Spaces::evictable_bytes(KeyspaceId parent) const {
     return 0;
   }
   const Amount used = against_quota(parent);
-  return policy->second.starts_with("volatile") ? nominal_size(used.expiring, used.expiring_bytes)
-                                                : nominal_size(used.keys, used.bytes - used.saved);
+  if (policy->second.starts_with("volatile")) {
+    return nominal_size(used.expiring, used.expiring_bytes);
+  }
+  return nominal_size(used.keys, used.bytes - used.saved);
 }
 
 uint64_t Spaces::evictable_bytes() const {

@@ -18,8 +18,10 @@ constexpr size_t kImageHeaderBytes = sizeof(uint8_t) + sizeof(uint64_t);
 
 // Returns value * part / whole, or zero if `whole` is zero.
 uint64_t scaled(uint64_t value, uint64_t part, uint64_t whole) {
-  return whole == 0 ? 0
-                    : static_cast<uint64_t>(static_cast<unsigned __int128>(value) * part / whole);
+  if (whole == 0) {
+    return 0;
+  }
+  return static_cast<uint64_t>(static_cast<unsigned __int128>(value) * part / whole);
 }
 
 }  // namespace
@@ -157,9 +159,14 @@ bool State::has_subject(std::string_view subject) const {
 
 Stamp State::next_due() const {
   constexpr Stamp kLatest = Stamp::from_micros(INT64_MAX / 1'000);
-  const Stamp next =
-      keyspace_commands_.has_work() ? Stamp() : std::min(keys_.next_expiry(), redis_->next_due());
-  return next == Stamp::never() ? next : std::min(next, kLatest);
+  Stamp next;
+  if (!keyspace_commands_.has_work()) {
+    next = std::min(keys_.next_expiry(), redis_->next_due());
+  }
+  if (next == Stamp::never()) {
+    return next;
+  }
+  return std::min(next, kLatest);
 }
 
 // Chooses the next background command. Removing expired keys normally comes first, because only
@@ -224,9 +231,10 @@ void State::prefetch_self(int step) const {
 uint64_t State::prefetch(std::string_view bytes) const {
   KeyspaceId keyspace;
   std::string_view key;
-  return decode_key(bytes, keyspace, key)
-             ? table_.prefetch(TableKey(keyspace, RecordKind::kKey, key).view())
-             : 0;
+  if (!decode_key(bytes, keyspace, key)) {
+    return 0;
+  }
+  return table_.prefetch(TableKey(keyspace, RecordKind::kKey, key).view());
 }
 
 // ---- snapshots and invariants -------------------------------------------------------------------

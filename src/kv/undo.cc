@@ -33,7 +33,10 @@ void Undo::undo(Yielder* yielder) {
   for (size_t steps = 0; journal_.size() > mark.journal; journal_.remove_last()) {
     const Journal::Old old = journal_.last();
     const Table::Place place = table_.locate(old.key);
-    const std::string_view record = place.found() ? table_.record(place) : std::string_view();
+    std::string_view record;
+    if (place.found()) {
+      record = table_.record(place);
+    }
     steps += 1 + (record.size() + old.record.value_or("").size()) / kUndoBytesPerStep;
     const bool is_derived = (!place.found() || keys_.derive(old.key, record, -1)) &&
                             (!old.record.has_value() || keys_.derive(old.key, *old.record, 1));

@@ -55,8 +55,10 @@ Result<Watches::Positions> parse_cursor(std::string_view text, KeyspaceId keyspa
   }
   uint64_t revision = 0;
   if (read_whole(text, revision)) {
-    return covered.size() > 1 ? Result<Positions>(no_cursor())
-                              : Positions{{covered.front(), Revision(revision)}};
+    if (covered.size() > 1) {
+      return Result<Positions>(no_cursor());
+    }
+    return Positions{{covered.front(), Revision(revision)}};
   }
   Positions positions;
   for (size_t begin = 0; begin <= text.size();) {
@@ -121,10 +123,15 @@ class Watches::PrefixWatch final : public Watch {
 };
 
 std::string Watches::Sink::cursor() const {
-  std::string text = keyspace_.none() ? "" : std::to_string(keyspace_.value()) + "/";
+  std::string text;
+  if (!keyspace_.none()) {
+    text = std::to_string(keyspace_.value()) + "/";
+  }
   for (size_t number = 0; number < positions_.size(); ++number) {
     const Position& at = positions_[number];
-    text += number == 0 ? "" : ",";
+    if (number != 0) {
+      text += ",";
+    }
     text += std::to_string(at.group.value()) + ":" + std::to_string(at.after.value());
   }
   return text;
@@ -208,8 +215,10 @@ Status Watches::PrefixWatch::take_where(Position& at, const Usage& usage) const 
   const State* const here = typed<State>(
       api_.proposer().read_here(at.group, ServiceId::kKv, {Consistency::kEventual, {}}).machine);
   const bool is_here = here != nullptr && here->history().begin() <= at.after;
-  return at.after < usage.history_begin && !is_here ? compacted(at.group, usage.history_begin)
-                                                    : Status::success();
+  if (at.after < usage.history_begin && !is_here) {
+    return compacted(at.group, usage.history_begin);
+  }
+  return Status::success();
 }
 
 // The local replica may be behind the watch's position, if the client resumed here with a cursor

@@ -98,7 +98,9 @@ void Output::sent(size_t size) {
 
 void Output::drop() {
   pieces_.resize(writing_);
-  offset_ = writing_ > 0 ? offset_ : 0;
+  if (writing_ == 0) {
+    offset_ = 0;
+  }
 }
 
 namespace {

@@ -52,7 +52,9 @@ void Connections::accept(std::unique_ptr<Stream> stream, uint16_t port) {
   const std::shared_ptr<Connection> connection =
       make(std::move(stream), Connection::Origin{.id = id, .port = port});
   connections_.emplace(id, connection);
-  refused_ += is_full ? 1 : 0;
+  if (is_full) {
+    ++refused_;
+  }
   if (open_gauge_ != nullptr) {
     open_gauge_->set(static_cast<int64_t>(connections_.size()));
   }

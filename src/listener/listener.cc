@@ -157,8 +157,11 @@ struct Listener::State : std::enable_shared_from_this<State> {
     IoError ignored;
     socket.set_option(tcp::no_delay(true), ignored);
     enable_keepalive(socket);
-    accepted(tls ? make_tls_stream(std::move(socket), tls->context())
-                 : make_plain_stream(poller, std::move(socket)));
+    if (tls) {
+      accepted(make_tls_stream(std::move(socket), tls->context()));
+    } else {
+      accepted(make_plain_stream(poller, std::move(socket)));
+    }
   }
 
   void pause() {

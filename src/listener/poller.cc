@@ -311,9 +311,12 @@ void PlainStream::receive() {
     readable_ = false;
     return;
   }
-  const IoError error = result < 0    ? error_of(errno)
-                        : result == 0 ? IoError(asio::error::eof)
-                                      : IoError();
+  IoError error;
+  if (result < 0) {
+    error = error_of(errno);
+  } else if (result == 0) {
+    error = IoError(asio::error::eof);
+  }
   const size_t size = result > 0 ? static_cast<size_t>(result) : 0;
   readable_ = hung_up_ || size == into_.size();
   Done done = std::move(reading_);
@@ -339,7 +342,10 @@ size_t PlainStream::write_now(asio::const_buffer bytes) {
     return 0;
   }
   const ssize_t result = ::send(descriptor_, bytes.data(), bytes.size(), MSG_NOSIGNAL);
-  return result > 0 ? static_cast<size_t>(result) : 0;
+  if (result <= 0) {
+    return 0;
+  }
+  return static_cast<size_t>(result);
 }
 
 void PlainStream::send() {

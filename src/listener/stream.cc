@@ -120,7 +120,10 @@ std::string peer_of(const tcp::socket& socket) {
 
 size_t unacknowledged_of(int descriptor) {
   int bytes = 0;
-  return ::ioctl(descriptor, SIOCOUTQ, &bytes) == 0 ? static_cast<size_t>(bytes) : SIZE_MAX;
+  if (::ioctl(descriptor, SIOCOUTQ, &bytes) == 0) {
+    return static_cast<size_t>(bytes);
+  }
+  return SIZE_MAX;
 }
 
 std::unique_ptr<Stream> make_tls_stream(tcp::socket socket,

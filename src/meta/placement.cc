@@ -77,8 +77,10 @@ size_t position_of(const std::vector<Candidate>& nodes, NodeId node) {
   const auto at = std::lower_bound(
       nodes.begin(), nodes.end(), node,
       [](const Candidate& candidate, NodeId wanted) { return candidate.node < wanted; });
-  return at != nodes.end() && at->node == node ? static_cast<size_t>(at - nodes.begin())
-                                               : nodes.size();
+  if (at != nodes.end() && at->node == node) {
+    return static_cast<size_t>(at - nodes.begin());
+  }
+  return nodes.size();
 }
 
 // The state of one call of place(). Here a node is identified by its index in rules.nodes.
@@ -353,7 +355,11 @@ class LeaderSpread {
     }
     std::vector<NodeId> leaders(leader_.size());
     for (size_t group = 0; group < leaders.size(); ++group) {
-      leaders[group] = leader_[group] == nodes_ ? NodeId() : rules_.nodes[leader_[group]].node;
+      if (leader_[group] == nodes_) {
+        leaders[group] = NodeId();
+      } else {
+        leaders[group] = rules_.nodes[leader_[group]].node;
+      }
     }
     return leaders;
   }
@@ -523,7 +529,9 @@ size_t count_meta_voters(const std::vector<Candidate>& nodes, uint32_t voters_ma
   }
   for (size_t fewer = best; fewer >= 5;) {
     fewer -= 2;
-    best = survives(fewer) > survives(best) ? fewer : best;
+    if (survives(fewer) > survives(best)) {
+      best = fewer;
+    }
   }
   return best;
 }
@@ -627,12 +635,18 @@ Domains::Domains(const std::vector<Candidate>& nodes, size_t replicas)
   for (size_t node = 0; node < nodes.size(); ++node) {
     const Site& site = nodes[node].site;
     const Site zone = site.zone.empty() ? site : Site{.zone = site.zone};
-    zone_of_.push_back(zone == Site() ? zones_.size()
-                                      : zones.try_emplace(zone, zones_.size()).first->second);
+    if (zone == Site()) {
+      zone_of_.push_back(zones_.size());
+    } else {
+      zone_of_.push_back(zones.try_emplace(zone, zones_.size()).first->second);
+    }
     zones_.resize(std::max(zones_.size(), zone_of_.back() + 1));
     Zone& own = zones_[zone_of_.back()];
-    host_of_.push_back(site.host.empty() ? own.size()
-                                         : hosts.try_emplace(site, own.size()).first->second);
+    if (site.host.empty()) {
+      host_of_.push_back(own.size());
+    } else {
+      host_of_.push_back(hosts.try_emplace(site, own.size()).first->second);
+    }
     own.resize(std::max(own.size(), host_of_.back() + 1));
     own[host_of_.back()].push_back(node);
   }
@@ -659,7 +673,9 @@ bool Domains::admits(std::span<const size_t> members, size_t node) const {
   for (const size_t member : members) {
     if (zone_of_[member] == zone_of_[node]) {
       ++in_zone;
-      on_host += host_of_[member] == host_of_[node] ? 1 : 0;
+      if (host_of_[member] == host_of_[node]) {
+        ++on_host;
+      }
     }
   }
   return in_zone < in_zone_max_ && on_host < on_host_max_;

@@ -107,7 +107,10 @@ class Planner {
         step.changes.push_back({MemberKind::kRemove, node});
       }
     }
-    return step.changes.empty() ? wait(Reason::kAsWanted) : step;
+    if (step.changes.empty()) {
+      return wait(Reason::kAsWanted);
+    }
+    return step;
   }
 
   // Returns true if a node should be a learner but has not been added yet. The plan must then not
@@ -202,7 +205,10 @@ class Planner {
 // Returns the group's voters as far as the meta group knows: the last reported ones, or the
 // founding members if there was no report yet.
 std::vector<NodeId> known_voters(const Group& group) {
-  return group.reported.term.none() ? group.birth : group.reported.members.voters;
+  if (group.reported.term.none()) {
+    return group.birth;
+  }
+  return group.reported.members.voters;
 }
 
 bool lives(const Map& map, NodeId node) {

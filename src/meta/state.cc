@@ -44,7 +44,10 @@ std::optional<T> find(const Table& table, std::string_view key) {
     return std::nullopt;  // no such name was ever accepted
   }
   const std::optional<std::string_view> record = table.find(key);
-  return record ? std::optional<T>(read<T>(*record)) : std::nullopt;
+  if (!record) {
+    return std::nullopt;
+  }
+  return read<T>(*record);
 }
 
 template <class T>
@@ -256,8 +259,10 @@ Answer State::on(const GetMap& query) const {
 
 Answer State::on(const GetObject& query) const {
   std::optional<Object> found = object(query.kind, query.name);
-  return found ? Answer(Success(ObjectFound{*std::move(found)}))
-               : Answer(Status(Code::kNotFound, query.name + " does not exist"));
+  if (!found) {
+    return Status(Code::kNotFound, query.name + " does not exist");
+  }
+  return Success(ObjectFound{*std::move(found)});
 }
 
 Answer State::on(const ListObjects& query) const {
@@ -269,8 +274,10 @@ Answer State::on(const ListObjects& query) const {
 
 Answer State::on(const GetPrincipal& query) const {
   std::optional<Principal> found = principal(query.kind, query.name);
-  return found ? Answer(Success(PrincipalFound{*std::move(found)}))
-               : Answer(Status(Code::kNotFound, query.name + " is not known"));
+  if (!found) {
+    return Status(Code::kNotFound, query.name + " is not known");
+  }
+  return Success(PrincipalFound{*std::move(found)});
 }
 
 Answer State::on(const ListPrincipals& query) const {

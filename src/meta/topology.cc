@@ -56,9 +56,10 @@ Status check_addresses(const Addresses& addresses) {
 }
 
 Status check_site(const Site& site) {
-  return std::max(site.zone.size(), site.host.size()) > limits::kNameBytesMax
-             ? refuse(Code::kTooLarge, "the name of the zone or host is too long")
-             : Status::success();
+  if (std::max(site.zone.size(), site.host.size()) > limits::kNameBytesMax) {
+    return refuse(Code::kTooLarge, "the name of the zone or host is too long");
+  }
+  return Status::success();
 }
 
 Status check_spec(const NodeSpec& spec) {
@@ -109,8 +110,10 @@ Status check_bootstrap(const Bootstrap& command) {
       }
     }
   }
-  return can_host ? Status::success()
-                  : refuse(Code::kInvalidArgument, "no node has a weight above zero");
+  if (!can_host) {
+    return refuse(Code::kInvalidArgument, "no node has a weight above zero");
+  }
+  return Status::success();
 }
 
 Status check_members(const Members& members) {
@@ -119,8 +122,10 @@ Status check_members(const Members& members) {
       return refuse(Code::kInvalidArgument, "the members of a group must be sorted and distinct");
     }
   }
-  return members.voters.empty() ? refuse(Code::kInvalidArgument, "a group must have voters")
-                                : Status::success();
+  if (members.voters.empty()) {
+    return refuse(Code::kInvalidArgument, "a group must have voters");
+  }
+  return Status::success();
 }
 
 }  // namespace
@@ -467,7 +472,9 @@ Status may_evict(const Map& map, NodeId id) {
     if (each.state == NodeState::kActive ||
         (each.state == NodeState::kDraining && std::ranges::any_of(map.groups, needs_it))) {
       ++members;
-      dead += each.dead ? 1 : 0;
+      if (each.dead) {
+        ++dead;
+      }
     }
   }
   const PlacementRules all = rules_of(map, false);
@@ -709,9 +716,13 @@ Placed Topology::replan_data() {
   for (size_t i = 1; i < map_.groups.size(); ++i) {
     Group& group = map_.groups[i];
     for (const NodeId replica : wanted[i - 1]) {
-      placed.replicas_moved += !contains(group.wanted, replica) ? 1 : 0;
+      if (!contains(group.wanted, replica)) {
+        ++placed.replicas_moved;
+      }
     }
-    placed.leaders_moved += group.preferred != leaders[i - 1] ? 1 : 0;
+    if (group.preferred != leaders[i - 1]) {
+      ++placed.leaders_moved;
+    }
     if (group.wanted != wanted[i - 1] || group.preferred != leaders[i - 1]) {
       group.wanted = std::move(wanted[i - 1]);
       group.preferred = leaders[i - 1];

@@ -23,7 +23,10 @@ const Node* Map::node(NodeId id) const { return find_node(nodes, id); }
 Node* Map::node(NodeId id) { return find_node(nodes, id); }
 
 const Group* Map::group(GroupId id) const {
-  return id.value() < groups.size() ? &groups[id.value()] : nullptr;
+  if (id.value() >= groups.size()) {
+    return nullptr;
+  }
+  return &groups[id.value()];
 }
 Group* Map::group(GroupId id) { return id.value() < groups.size() ? &groups[id.value()] : nullptr; }
 

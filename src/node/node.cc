@@ -99,10 +99,13 @@ void Node::propose(const state::Command& command, state::Done done) {
   if (command.level > active_level() && !MUTANT(newer_commands_need_one_node)) {
     // A node with a new data directory has to learn the active level from the meta group.
     const bool is_level_known = context_.active_level > 0 || meta_state() != nullptr;
-    const Status refusal =
-        is_level_known
-            ? Status(Code::kPreconditionFailed, state::not_finalized("the request", command.level))
-            : Status(Code::kUnavailable, "this node has not loaded the cluster map yet");
+    Status refusal;
+    if (is_level_known) {
+      refusal =
+          Status(Code::kPreconditionFailed, state::not_finalized("the request", command.level));
+    } else {
+      refusal = Status(Code::kUnavailable, "this node has not loaded the cluster map yet");
+    }
     return done(refusal, {}, {command.group, {}, {}, id()});
   }
   requests_.propose(command, std::move(done));
@@ -115,12 +118,18 @@ const meta::State* Node::meta_state() const {
   }
   const auto* state =
       state::typed<meta::State>(replica->machine().service(state::ServiceId::kMeta));
-  return state == nullptr || state->map().settings.cluster_id == 0 ? nullptr : state;
+  if (state == nullptr || state->map().settings.cluster_id == 0) {
+    return nullptr;
+  }
+  return state;
 }
 
 uint8_t Node::meta_level() const {
   const Group* const meta = group(GroupId());
-  return meta == nullptr || meta->state().is_rebuilding() ? 0 : meta->machine().level();
+  if (meta == nullptr || meta->state().is_rebuilding()) {
+    return 0;
+  }
+  return meta->machine().level();
 }
 
 // ---- replicas -----------------------------------------------------------------------------------
@@ -410,7 +419,9 @@ void Node::on_item(NodeId from, const rpc::Item& item) {
       }
       break;
     case rpc::ItemKind::kCache:
-      context_.counters.messages_bad += caching_.on_message(from, bytes) ? 0 : 1;
+      if (!caching_.on_message(from, bytes)) {
+        ++context_.counters.messages_bad;
+      }
       break;
     case rpc::ItemKind::kRemoved:
       peers_.on_removed();
@@ -469,14 +480,18 @@ void Node::on_resized() {
 
 state::LocalRead Node::peek(GroupId id, state::ServiceId service) {
   Group* const here = group(id);
-  return here == nullptr || !failure().ok() ? state::LocalRead{} : here->state().peek(service);
+  if (here == nullptr || !failure().ok()) {
+    return state::LocalRead{};
+  }
+  return here->state().peek(service);
 }
 
 state::LocalRead Node::read_if_leader(GroupId id, state::ServiceId service) {
   const Group* const here = group(id);
-  return here != nullptr && here->leads()
-             ? read_here(id, service, {state::Consistency::kEventual, {}})
-             : state::LocalRead{};
+  if (here == nullptr || !here->leads()) {
+    return state::LocalRead{};
+  }
+  return read_here(id, service, {state::Consistency::kEventual, {}});
 }
 
 GroupId Node::group_of_slot(uint16_t slot) const {

@@ -81,7 +81,10 @@ class Node final : public state::Proposer,
     return std::max(context_.active_level, state::kFirstLevel);
   }
   [[nodiscard]] bool is_clock_skewed() const override {
-    return is_clock_skewed_.has_value() ? *is_clock_skewed_ : is_skewed_with(judge_timestamps());
+    if (is_clock_skewed_.has_value()) {
+      return *is_clock_skewed_;
+    }
+    return is_skewed_with(judge_timestamps());
   }
   [[nodiscard]] Duration round_trip() const override { return peers_.distances().farthest(); }
   [[nodiscard]] bool is_short_of_memory(state::ServiceId service) const override {

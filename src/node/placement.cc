@@ -108,10 +108,13 @@ Placement::~Placement() {
 
 void Placement::arm() {
   const Instant now = clock_.now();
-  const Duration pause = now < hurry_until_
-                             ? std::clamp(reconcile_took_ * kReconcileShare,
-                                          options_.hurry_interval, options_.reconcile_interval)
-                             : options_.reconcile_interval;
+  Duration pause;
+  if (now < hurry_until_) {
+    pause = std::clamp(reconcile_took_ * kReconcileShare, options_.hurry_interval,
+                       options_.reconcile_interval);
+  } else {
+    pause = options_.reconcile_interval;
+  }
   reconcile_at_ = now + pause;
   reconcile_timer_ = timer_.start(reconcile_at_, [this, alive = alive_] {
     if (*alive) {
@@ -136,7 +139,10 @@ const meta::State* Placement::state() const { return node_.meta_state(); }
 
 const meta::Map* Placement::map() const {
   const meta::State* const known = state();
-  return known == nullptr ? nullptr : &known->map();
+  if (known == nullptr) {
+    return nullptr;
+  }
+  return &known->map();
 }
 
 bool Placement::leads(GroupId group) const {
@@ -146,7 +152,10 @@ bool Placement::leads(GroupId group) const {
 
 meta::Reason Placement::reason(GroupId group) const {
   const auto found = led_.find(group);
-  return found == led_.end() ? meta::Reason::kAsWanted : found->second.reason;
+  if (found == led_.end()) {
+    return meta::Reason::kAsWanted;
+  }
+  return found->second.reason;
 }
 
 void Placement::reconcile() {
@@ -154,7 +163,9 @@ void Placement::reconcile() {
   if (!node_.failure().ok()) {
     return;
   }
-  needed_at_ = is_needed() ? now_ : needed_at_;
+  if (is_needed()) {
+    needed_at_ = now_;
+  }
   if (node_.peers().is_removed()) {
     // A peer has reported that this node was removed. Do not wait for the cluster map to confirm
     // that, because a removed node may get no more updates of the map.
@@ -373,7 +384,9 @@ void Placement::balance(const meta::Map& map) {
   size_t moves = 0;
   auto at = unbalanced_.upper_bound(balanced_last_);
   for (size_t left = unbalanced_.size(); left > 0 && moves < moves_max; --left) {
-    at = at == unbalanced_.end() ? unbalanced_.begin() : at;
+    if (at == unbalanced_.end()) {
+      at = unbalanced_.begin();
+    }
     const GroupId id = *at;
     const meta::Group* const wanted = map.group(id);
     if (wanted == nullptr || !leads(id) || is_balanced(map, *wanted, node_.id())) {
@@ -391,7 +404,9 @@ void Placement::balance(const meta::Map& map) {
       continue;
     }
     if (const auto led = led_.find(id); led == led_.end() || now_ >= led->second.balance_at) {
-      moves += attend(target, true) ? 1 : 0;
+      if (attend(target, true)) {
+        ++moves;
+      }
     }
   }
 }

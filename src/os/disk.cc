@@ -113,7 +113,10 @@ Status sync_directory_below(int root, const std::string& path) {
   const int rc = ::fsync(directory);
   const int error = errno;
   ::close(directory);
-  return rc == 0 ? Status() : failure_of("sync directory " + path, error);
+  if (rc != 0) {
+    return failure_of("sync directory " + path, error);
+  }
+  return Status();
 }
 
 Status rename_below(int root, const std::string& source, const std::string& target) {
@@ -243,7 +246,10 @@ Status Disk::remove(const std::string& path) {
     if (!std::exchange(gives_back_, true)) {
       give_back();
     }
-    return removed ? Status() : failure_of("remove " + path, error);
+    if (!removed) {
+      return failure_of("remove " + path, error);
+    }
+    return Status();
   }
   if (::unlinkat(root_, path.c_str(), 0) != 0 &&
       (errno != EISDIR || ::unlinkat(root_, path.c_str(), AT_REMOVEDIR) != 0)) {
@@ -254,7 +260,9 @@ Status Disk::remove(const std::string& path) {
 
 void Disk::give_back() {
   Leaving file = leaving_.front();
-  file.size = file.size == 0 ? 0 : (file.size - 1) / kLeavingPieceBytes * kLeavingPieceBytes;
+  if (file.size != 0) {
+    file.size = (file.size - 1) / kLeavingPieceBytes * kLeavingPieceBytes;
+  }
   if (file.size == 0) {
     leaving_.pop_front();
   } else {
@@ -264,7 +272,10 @@ void Disk::give_back() {
       [file] {
         const int rc = file.size == 0 ? ::close(file.descriptor)
                                       : ::ftruncate(file.descriptor, static_cast<off_t>(file.size));
-        return rc == 0 ? Status() : failure_of("cut", errno);
+        if (rc != 0) {
+          return failure_of("cut", errno);
+        }
+        return Status();
       },
       [this, cuts = file.size > 0](const Status& status) {
         if (cuts && !status.ok()) {

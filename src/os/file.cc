@@ -55,7 +55,10 @@ constexpr size_t kAsideBytes = 128 * 1024;
 alignas(env::File::kBlockBytes) char zeros[env::File::kZeroBytesMax];
 
 Status sync_of(const FileState& file) {
-  return ::fdatasync(file.descriptor) == 0 ? Status() : failure_of("sync " + file.path, errno);
+  if (::fdatasync(file.descriptor) != 0) {
+    return failure_of("sync " + file.path, errno);
+  }
+  return Status();
 }
 
 // Writes whole blocks from aligned memory with direct I/O. A buffered write costs five times as
@@ -148,7 +151,11 @@ class PlainEngine final : public Engine {
         const Instant began = loop_.clock().now();
         const int rc = ::fdatasync(file->descriptor);
         counters_.syncs_took.record(loop_.clock().now() - began);
-        file->finish_sync(rc == 0 ? Status() : failure_of("sync " + file->path, errno));
+        if (rc == 0) {
+          file->finish_sync(Status());
+        } else {
+          file->finish_sync(failure_of("sync " + file->path, errno));
+        }
       }
       const size_t failures = file->run_callbacks();
       if (alive.expired()) {
@@ -223,7 +230,11 @@ bool FileState::write_batch() {
   past.forget();
   bool sync = false;
   for (Write& write : running) {
-    write.status = broken.ok() ? write_all(descriptor, write.offset, write.pieces) : broken;
+    if (broken.ok()) {
+      write.status = write_all(descriptor, write.offset, write.pieces);
+    } else {
+      write.status = broken;
+    }
     sync = sync || (write.status.ok() && write.sync == env::Sync::kData);
   }
   unsynced = !sync;  // may be cleared before the sync: if that fails, all later writes fail
@@ -284,7 +295,9 @@ size_t FileState::run_callbacks() {
   finished.swap(running);
   size_t failures = 0;
   for (Write& write : finished) {
-    failures += write.status.ok() ? 0 : 1;
+    if (!write.status.ok()) {
+      ++failures;
+    }
     if (open && write.done) {
       write.done(std::move(write.status));
     }
@@ -482,7 +495,10 @@ Result<size_t> File::read(uint64_t offset, std::span<char> out) {
     }
     filled += static_cast<size_t>(n);
   }
-  return state_->laid ? state_->past.show(offset, out, filled) : filled;
+  if (state_->laid) {
+    return state_->past.show(offset, out, filled);
+  }
+  return filled;
 }
 
 void File::write(uint64_t offset, std::vector<std::string_view> pieces, env::Sync sync,
@@ -501,7 +517,10 @@ void File::zero(uint64_t offset, size_t bytes, env::Sync sync, WriteDone done) {
   side->run(
       [state = state_, offset, bytes, sync] {
         RETURN_IF_ERROR(write_past_cache(*state, offset, {zeros, bytes}));
-        return sync == env::Sync::kData ? sync_of(*state) : Status();
+        if (sync != env::Sync::kData) {
+          return Status();
+        }
+        return sync_of(*state);
       },
       [state = state_, done = std::move(done)](Status status) mutable {
         if (state->open) {
@@ -522,7 +541,10 @@ void File::write_aside(uint64_t offset, std::string bytes, env::Sync sync, Write
       [state = state_, offset, bytes = std::move(bytes), sync, broken = state_->broken] {
         RETURN_IF_ERROR(broken);
         RETURN_IF_ERROR(write_pieces(*state, offset, bytes));
-        return sync == env::Sync::kData ? sync_of(*state) : Status();
+        if (sync != env::Sync::kData) {
+          return Status();
+        }
+        return sync_of(*state);
       },
       [state = state_, sync, done = std::move(done)](Status status) mutable {
         if (sync == env::Sync::kData && state->broken.ok()) {

@@ -251,7 +251,11 @@ bool Loop::spin() {
     found = handlers > 0 || anything_posted();
   } while (!found && yield() && clock_.now() < end);
   spin_permit().clear(std::memory_order_release);
-  spin_luck_ = found ? std::min(spin_luck_ + 1, kSpinLuckMax) : std::max(spin_luck_ - 1, 0);
+  if (found) {
+    spin_luck_ = std::min(spin_luck_ + 1, kSpinLuckMax);
+  } else {
+    spin_luck_ = std::max(spin_luck_ - 1, 0);
+  }
   // The loop must stay awake if polling found work or if a timer is due.
   return found || timers_.next() <= end;
 }
@@ -273,7 +277,9 @@ void Loop::post(Callback callback) {
     const std::lock_guard lock(mutex_);
     posts_.push_back(std::move(callback));
     wake = std::exchange(asleep_, false);
-    wakes_ += wake ? 1 : 0;
+    if (wake) {
+      ++wakes_;
+    }
   }
   if (wake) {
     const uint64_t one = 1;

@@ -89,7 +89,10 @@ class TimerQueue {
   }
 
   [[nodiscard]] Instant next() const {
-    return heap_.empty() ? Instant::never() : heap_.front().when;
+    if (heap_.empty()) {
+      return Instant::never();
+    }
+    return heap_.front().when;
   }
   [[nodiscard]] size_t size() const { return heap_.size(); }
 
@@ -99,7 +102,10 @@ class TimerQueue {
     uint64_t number;
     uint32_t slot;
     bool operator<(const Key& other) const {
-      return when != other.when ? when < other.when : number < other.number;
+      if (when != other.when) {
+        return when < other.when;
+      }
+      return number < other.number;
     }
   };
   struct Slot {

@@ -572,7 +572,10 @@ bool Net::send_first(NodeId peer, std::string frame) {
 size_t Net::queued_bytes(NodeId peer) const {
   const auto found = core_->peers_.find(peer);
   const bool linked = found != core_->peers_.end() && found->second.link != nullptr;
-  return linked ? found->second.link->queued_bytes() : 0;
+  if (!linked) {
+    return 0;
+  }
+  return found->second.link->queued_bytes();
 }
 
 bool Net::linked(NodeId peer) const {
@@ -582,7 +585,10 @@ bool Net::linked(NodeId peer) const {
 
 std::string Net::other_process() const {
   const Core::Peer* const refuser = core_->refuser();
-  return refuser != nullptr ? refuser->other : "";
+  if (refuser == nullptr) {
+    return "";
+  }
+  return refuser->other;
 }
 
 uint16_t Net::port() const {

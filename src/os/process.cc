@@ -138,8 +138,10 @@ Result<std::unique_ptr<MappedFile>> MappedFile::open(const std::string& path, si
 MappedFile::~MappedFile() { ::munmap(data_, bytes_); }
 
 Status MappedFile::sync() {
-  return ::msync(data_, bytes_, MS_SYNC) == 0 ? Status::success()
-                                              : failure_of("sync a mapped file", errno);
+  if (::msync(data_, bytes_, MS_SYNC) != 0) {
+    return failure_of("sync a mapped file", errno);
+  }
+  return Status::success();
 }
 
 namespace {

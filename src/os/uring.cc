@@ -46,7 +46,10 @@ int sync_here(const FileState& file) {
   const iovec vector{const_cast<char*>(bytes.data()), bytes.size()};
   const ssize_t written = ::pwritev2(file.past.descriptor(), &vector, 1,
                                      static_cast<off_t>(file.past.offset()), RWF_DSYNC);
-  return written >= 0 ? static_cast<int>(written) : -errno;
+  if (written >= 0) {
+    return static_cast<int>(written);
+  }
+  return -errno;
 }
 
 class UringEngine final : public Engine, public std::enable_shared_from_this<UringEngine> {
@@ -271,7 +274,11 @@ void UringEngine::complete(FileState& file, int result) {
   if (file.laid) {
     file.finish_sync(file.finish_laid(result));
   } else {
-    file.finish_sync(result >= 0 ? Status() : failure_of("sync " + file.path, -result));
+    if (result >= 0) {
+      file.finish_sync(Status());
+    } else {
+      file.finish_sync(failure_of("sync " + file.path, -result));
+    }
   }
 }
 

@@ -47,7 +47,10 @@ void Node::Core::note_late_vote() {
 }
 
 int Node::Core::timeout_factor() const {
-  return now - late_vote_at < kLateVotesCount ? 1 << late_votes : 1;
+  if (now - late_vote_at < kLateVotesCount) {
+    return 1 << late_votes;
+  }
+  return 1;
 }
 
 // Returns true if this replica may be a candidate. A replica that is being removed may campaign
@@ -80,7 +83,10 @@ bool Node::Core::heard_leader() const {
 }
 
 bool Node::Core::up_to_date(Index last, Term last_term) const {
-  return last_term == log.last_term() ? last >= log.last() : last_term > log.last_term();
+  if (last_term == log.last_term()) {
+    return last >= log.last();
+  }
+  return last_term > log.last_term();
 }
 
 // Returns true if this replica is the only voter, and so can elect itself without waiting. The

@@ -297,7 +297,10 @@ std::optional<Config> decode_config_result(std::string_view bytes) {
     return std::nullopt;
   }
   Config config = decode_config(in);
-  return in.done() ? std::optional(std::move(config)) : std::nullopt;
+  if (!in.done()) {
+    return std::nullopt;
+  }
+  return config;
 }
 
 Configs::Configs(Index base, Config config) { reset(base, std::move(config)); }
@@ -317,7 +320,11 @@ void Configs::replay(size_t first) {
       continue;
     }
     Result<Config> next = apply_change(all_[i - 1].config, all_[i].change);
-    all_[i].config = next.ok() ? *std::move(next) : all_[i - 1].config;
+    if (next.ok()) {
+      all_[i].config = *std::move(next);
+    } else {
+      all_[i].config = all_[i - 1].config;
+    }
   }
 }
 

@@ -109,7 +109,10 @@ bool Node::Core::contradicts(Index index, Term at) const {
   if (!is_known || index > std::min(commit, log.last()) || log.has_holes()) {
     return false;
   }
-  return index < log.base() ? at > log.term_at(log.base()) : log.term_at(index) != at;
+  if (index < log.base()) {
+    return at > log.term_at(log.base());
+  }
+  return log.term_at(index) != at;
 }
 
 bool Node::Core::agrees(const Append& append) const {

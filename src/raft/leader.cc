@@ -166,9 +166,15 @@ void Node::Core::note_round(Progress& peer, uint64_t round) {
 template <class ValueOf>
 uint64_t Node::Core::quorum_of(uint64_t own, ValueOf&& of) const {
   if (!lead().plain) {
-    return quorum_reached(configs.newest(), [&](NodeId node) {
+    return quorum_reached(configs.newest(), [&](NodeId node) -> uint64_t {
       const Progress* peer = find_peer(node);
-      return node == options.id ? own : peer == nullptr || peer->suspect ? 0 : of(*peer);
+      if (node == options.id) {
+        return own;
+      }
+      if (peer == nullptr || peer->suspect) {
+        return 0;
+      }
+      return of(*peer);
     });
   }
   std::array<uint64_t, limits::kReplicasMax> values;
@@ -190,10 +196,12 @@ void Node::Core::settle_rounds() {
       quorum_of(leader.rounds.newest(), [](const Progress& peer) { return peer.round; });
   const uint64_t round = std::min(reached, leader.rounds.newest());
   leader.settled_round = round;
-  const Duration agreed =
-      MUTANT(lease_of_own_timeout)
-          ? options.election_timeout_min
-          : std::min({options.lease, options.election_timeout_min, timing.loyalty});
+  Duration agreed;
+  if (MUTANT(lease_of_own_timeout)) {
+    agreed = options.election_timeout_min;
+  } else {
+    agreed = std::min({options.lease, options.election_timeout_min, timing.loyalty});
+  }
   const Duration lease =
       agreed * (1000 - (MUTANT(lease_ignores_drift) ? 0 : options.lease_margin_per_mille)) / 1000;
   // The lease starts when the heartbeats were sent, not when they were answered. Each follower
@@ -578,7 +586,11 @@ void Node::Core::on_append_answer(Progress& peer, const AppendAnswer& answer) {
     Index hint = answer.hint;
     if (hint >= log.base()) {
       const Index agreed = log.last_with_term_at_most(hint, answer.hint_term);
-      hint = agreed.none() && !log.base().none() ? log.base().previous() : agreed;
+      if (agreed.none() && !log.base().none()) {
+        hint = log.base().previous();
+      } else {
+        hint = agreed;
+      }
     }
     peer.refuse(answer.previous, hint);
     return;

@@ -93,9 +93,10 @@ void encode_entries(const Entries& entries, Fields& out, std::string& bytes) {
 
 // Returns `part` as a Buffer that shares the memory of `frame`. `part` must point into `frame`.
 Buffer slice_of(const Buffer& frame, std::string_view part) {
-  return part.empty()
-             ? Buffer()
-             : frame.slice(static_cast<size_t>(part.data() - frame.view().data()), part.size());
+  if (part.empty()) {
+    return Buffer();
+  }
+  return frame.slice(static_cast<size_t>(part.data() - frame.view().data()), part.size());
 }
 
 Entry decode_entry(Reader& in, const Buffer& frame) {

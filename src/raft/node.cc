@@ -32,7 +32,10 @@ std::string number(Strong<Tag, Rep> value) {
 std::string list(const std::vector<NodeId>& nodes) {
   std::string out;
   for (const NodeId node : nodes) {
-    out += (out.empty() ? "" : " ") + number(node);
+    if (!out.empty()) {
+      out += " ";
+    }
+    out += number(node);
   }
   return out;
 }
@@ -64,8 +67,12 @@ std::string render(const Progress& peer) {
   if (peer.flow == Flow::kSnapshot) {
     out += " offset " + number(peer.snapshot_offset);
   }
-  out += peer.waiting ? " waiting" : "";
-  out += peer.reading ? " reading" : "";
+  if (peer.waiting) {
+    out += " waiting";
+  }
+  if (peer.reading) {
+    out += " reading";
+  }
   return out;
 }
 
@@ -315,7 +322,10 @@ Instant Node::Core::deadline() const {
       next = std::min(next, read.expires);
     }
   }
-  return is_quiet() ? next : std::min(next, election_deadline);
+  if (is_quiet()) {
+    return next;
+  }
+  return std::min(next, election_deadline);
 }
 
 // A group stops its heartbeats once it has been idle for Options::quiet_after. Returns a backdated
@@ -403,7 +413,10 @@ NodeId Node::Core::known_leader() const {
     return options.id;
   }
   const auto* follower = std::get_if<Follower>(&role);
-  return follower == nullptr ? NodeId() : follower->leader;
+  if (follower == nullptr) {
+    return NodeId();
+  }
+  return follower->leader;
 }
 
 bool Node::Core::is_quiet() const {
@@ -621,7 +634,10 @@ std::optional<Message> Node::farewell() const { return core_->farewell(); }
 bool Node::doubted() const { return core_->doubted(); }
 bool Node::has_holes() const { return core_->log.has_holes(); }
 Index Node::first_hole() const {
-  return core_->log.has_holes() ? core_->log.whole().next() : Index();
+  if (!core_->log.has_holes()) {
+    return Index();
+  }
+  return core_->log.whole().next();
 }
 void Node::prefetch() const {
   constexpr size_t kLineBytes = 64;
@@ -1260,10 +1276,18 @@ std::string Node::Core::describe_self() const {
   for (const Hole& hole : log.holes()) {
     text += render(hole);
   }
-  text += suspect ? " suspect" : "";
-  text += retired ? " retired" : "";
-  text += is_quiet() ? " quiet" : "";
-  text += receiving != nullptr ? " receiving" : "";
+  if (suspect) {
+    text += " suspect";
+  }
+  if (retired) {
+    text += " retired";
+  }
+  if (is_quiet()) {
+    text += " quiet";
+  }
+  if (receiving != nullptr) {
+    text += " receiving";
+  }
   text += " " + render(configs.newest());
   return text;
 }

@@ -142,7 +142,9 @@ void ReadQueue::forget(uint64_t context) {
     return read.from.none() && read.context == context;
   });
   if (retried != reads_.end()) {
-    unassigned_ -= retried->round == 0 ? 1 : 0;
+    if (retried->round == 0) {
+      --unassigned_;
+    }
     reads_.erase(retried);
   }
 }

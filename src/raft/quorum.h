@@ -58,7 +58,10 @@ enum class Tally : uint8_t { kPending, kWon, kLost };
   if (incoming == Tally::kLost || outgoing == Tally::kLost) {
     return Tally::kLost;
   }
-  return incoming == Tally::kWon && outgoing == Tally::kWon ? Tally::kWon : Tally::kPending;
+  if (incoming == Tally::kWon && outgoing == Tally::kWon) {
+    return Tally::kWon;
+  }
+  return Tally::kPending;
 }
 
 template <class ValueOf>
@@ -86,8 +89,12 @@ template <class VoteOf>
   size_t no = 0;
   for (const NodeId node : voters) {
     const Vote vote = vote_of(node);
-    yes += vote == Vote::kYes ? 1 : 0;
-    no += vote == Vote::kNo ? 1 : 0;
+    if (vote == Vote::kYes) {
+      ++yes;
+    }
+    if (vote == Vote::kNo) {
+      ++no;
+    }
   }
   return tally_of(voters.size(), yes, no);
 }

@@ -56,7 +56,10 @@ Status limit_in(std::string_view error) {
                         status.reason() == Reason::kNotUnique || error == kEmptyKey ||
                         error == kSeveralPartitions || error == kForeignChannel ||
                         error == kClockSkewed;
-  return is_limit ? status : Status();
+  if (is_limit) {
+    return status;
+  }
+  return Status();
 }
 
 void add_effect(Session& session, Arguments arguments) {
@@ -188,7 +191,10 @@ ScriptCalls& script_calls_of(Session& session, const Command& command, Arguments
   const auto found = std::ranges::find_if(session.script_calls, [&](const ScriptCalls& calls) {
     return calls.name == wanted.name && calls.subcommand == wanted.subcommand;
   });
-  return found != session.script_calls.end() ? *found : session.script_calls.emplace_back(wanted);
+  if (found != session.script_calls.end()) {
+    return *found;
+  }
+  return session.script_calls.emplace_back(wanted);
 }
 
 }  // namespace
@@ -234,7 +240,9 @@ Outcome Call::run(Arguments words, Reply& out) noexcept {
   if (is_counted) {
     ScriptCalls& calls = script_calls_of(session, *inner, words);
     ++calls.executed;
-    calls.failed += out.out()[begin] == '-' ? 1 : 0;
+    if (out.out()[begin] == '-') {
+      ++calls.failed;
+    }
   }
   return outcome;
 }
@@ -259,9 +267,13 @@ void help(Call& call, std::string_view name, std::span<const Command> subcommand
 
 std::string_view key_error(std::string_view key) {
   static_assert(limits::kKeyBytesMax == 4096);
-  return key.empty()                         ? kEmptyKey
-         : key.size() > limits::kKeyBytesMax ? "TOOLARGE a key is over 4096 bytes"
-                                             : "";
+  if (key.empty()) {
+    return kEmptyKey;
+  }
+  if (key.size() > limits::kKeyBytesMax) {
+    return "TOOLARGE a key is over 4096 bytes";
+  }
+  return "";
 }
 
 std::string error_text(const Status& status) {

@@ -192,7 +192,10 @@ std::optional<std::string_view> Rows::find(std::string_view name) const {
   if (const Decoded small = decoded()) {
     const size_t rank = small->rank(name);
     const bool is_found = rank < small->rows().size() && small->rows()[rank].name == name;
-    return is_found ? std::optional(small->rows()[rank].value) : std::nullopt;
+    if (!is_found) {
+      return std::nullopt;
+    }
+    return small->rows()[rank].value;
   }
   call_->maybe_yield(steps_to_seek(tag_.size() + name.size()));
   return table().find(key_of(name));
@@ -323,7 +326,10 @@ std::string_view Rows::Cursor::value() const {
     return decoded_->rows()[rank_].value;
   }
   const View& view = call_->session.view;
-  return revision_ == view.revision() ? at_.record() : view.table().find(key_).value();
+  if (revision_ == view.revision()) {
+    return at_.record();
+  }
+  return view.table().find(key_).value();
 }
 
 void Rows::Cursor::next() {

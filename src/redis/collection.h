@@ -64,8 +64,10 @@ class Rows {
     [[nodiscard]] bool valid() const { return is_valid_; }
     // Returns the name of the current row. The view is valid until the cursor moves.
     [[nodiscard]] std::string_view name() const {
-      return decoded_ == nullptr ? std::string_view(key_).substr(prefix_)
-                                 : decoded_->rows()[rank_].name;
+      if (decoded_ == nullptr) {
+        return std::string_view(key_).substr(prefix_);
+      }
+      return decoded_->rows()[rank_].name;
     }
     // Returns the value of the current row. The view is valid until the store next changes.
     // REQUIRES: the row has not been erased.

@@ -36,7 +36,10 @@ class Directory {
   }
 
   [[nodiscard]] const Command* find(std::string_view name) const {
-    return name.size() > kNameBytesMax ? nullptr : slots_[slot_of(name)];
+    if (name.size() > kNameBytesMax) {
+      return nullptr;
+    }
+    return slots_[slot_of(name)];
   }
   [[nodiscard]] std::span<const Command* const> all() const { return all_; }
 
@@ -122,7 +125,10 @@ std::string level_error(const Command& command, Arguments arguments, uint8_t act
   for (Reader reader(commands); reader.left() > 0;) {
     const uint64_t count = reader.count(1);
     const std::string_view name = reader.bytes();
-    const std::string_view subcommand = count > 1 ? reader.bytes() : std::string_view();
+    std::string_view subcommand;
+    if (count > 1) {
+      subcommand = reader.bytes();
+    }
     for (uint64_t at = 2; at < count; ++at) {
       (void)reader.bytes();
     }
@@ -178,14 +184,20 @@ namespace {
 uint64_t offset_in(std::string_view word) {
   int64_t number = 0;
   const bool is_offset = state::parse_whole(word, number) && number >= 0;
-  return is_offset ? static_cast<uint64_t>(number) : UINT64_MAX;
+  if (is_offset) {
+    return static_cast<uint64_t>(number);
+  }
+  return UINT64_MAX;
 }
 
 // Estimates the bytes that a command like SETRANGE copies: the size of the string after it is
 // padded up to `offset`. An offset beyond the size limit of a value gives 0, because the command is
 // then refused before it copies anything.
 uint64_t padded_size(uint64_t size, uint64_t offset) {
-  return offset <= limits::kValueBytesMax ? std::max(size, offset) : 0;
+  if (offset > limits::kValueBytesMax) {
+    return 0;
+  }
+  return std::max(size, offset);
 }
 
 }  // namespace
@@ -201,7 +213,10 @@ uint64_t copied_up_to_bit(Arguments arguments, uint64_t size) {
 uint64_t range_copied(Arguments arguments, uint64_t size) {
   const uint64_t begin = offset_in(arguments[2]);
   const uint64_t end = std::min(size, offset_in(arguments[3]));
-  return begin == UINT64_MAX ? size : end - std::min(end, begin);
+  if (begin == UINT64_MAX) {
+    return size;
+  }
+  return end - std::min(end, begin);
 }
 
 Copied Command::copied() const {
@@ -219,9 +234,12 @@ void Command::add_keys(Arguments arguments, KeyUses& uses) const {
   if (keys.find != nullptr) {
     return keys.find(arguments, uses);
   }
-  const uint8_t needed = (flags & kWrite) == 0   ? rights::kRead
-                         : (flags & kBlind) != 0 ? rights::kWrite
-                                                 : kReadWrite;
+  uint8_t needed = kReadWrite;
+  if ((flags & kWrite) == 0) {
+    needed = rights::kRead;
+  } else if ((flags & kBlind) != 0) {
+    needed = rights::kWrite;
+  }
   const auto count = static_cast<int>(arguments.size());
   const int last = std::min(keys.last < 0 ? count + keys.last : keys.last, count - 1);
   if (keys.last < 0 && uses.empty()) {

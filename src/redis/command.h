@@ -175,7 +175,10 @@ class Level {
 
   [[nodiscard]] constexpr uint8_t number() const { return number_; }
   [[nodiscard]] uint8_t of(Arguments arguments) const {
-    return of_options_ == nullptr ? number_ : std::max(number_, of_options_(arguments));
+    if (of_options_ == nullptr) {
+      return number_;
+    }
+    return std::max(number_, of_options_(arguments));
   }
 
  private:
@@ -259,7 +262,10 @@ class CommandFinder {
 [[nodiscard]] std::optional<std::string> first_unknown(std::string_view commands, uint8_t level);
 [[nodiscard]] constexpr bool has_arity(int arity, Arguments arguments) {
   const auto count = static_cast<int64_t>(arguments.size());
-  return arity < 0 ? count >= -arity : count == arity;
+  if (arity < 0) {
+    return count >= -arity;
+  }
+  return count == arity;
 }
 [[nodiscard]] std::string wrong_arity(std::string_view name);
 [[nodiscard]] std::string unknown_command(Arguments arguments);

@@ -41,7 +41,10 @@ std::optional<std::string_view> Members::find(std::string_view member) const {
     return members.find(member_row(member));
   }
   compact::Iterator at = scan();
-  return at.find(member) ? std::optional(at.score()) : std::nullopt;
+  if (!at.find(member)) {
+    return std::nullopt;
+  }
+  return at.score();
 }
 
 void Members::put(std::string_view member, std::string_view score,

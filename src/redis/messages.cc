@@ -70,7 +70,9 @@ uint64_t count_receivers(Call& call, std::string_view channel) {
                         call.maybe_yield(Pattern::steps_to_compile(pattern.size()) +
                                          Pattern::steps_to_match(pattern.size(), channel.size()));
                         const std::optional<Glob> glob = Glob::compile(pattern);
-                        sum += glob.has_value() && glob->matches(channel) ? count : 0;
+                        if (glob.has_value() && glob->matches(channel)) {
+                          sum += count;
+                        }
                       }
                     });
   return sum;
@@ -127,7 +129,9 @@ void count_patterns(Call& call) {
   each_subscription(call.session.view, Subscription::kPattern, nullptr,
                     [&](std::string_view pattern, uint64_t) {
                       call.maybe_yield();
-                      count += std::exchange(last, pattern) != pattern ? 1 : 0;
+                      if (std::exchange(last, pattern) != pattern) {
+                        ++count;
+                      }
                     });
   call.reply.integer(count);
 }

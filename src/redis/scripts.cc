@@ -57,7 +57,10 @@ std::string change(Call& call, const Texts& words) {
   if (const Outcome outcome = call.run(words, reply); outcome != Outcome::kDone) {
     Call::end_like(outcome);
   }
-  return text.starts_with('-') ? text.substr(1, text.size() - 3) : "";
+  if (!text.starts_with('-')) {
+    return "";
+  }
+  return text.substr(1, text.size() - 3);
 }
 
 void must_change(Call& call, const Texts& words) {
@@ -590,8 +593,10 @@ constexpr Command kScriptCommands[] = {
 
 uint8_t script_flag(std::string_view name) {
   const auto found = std::find(kScriptFlags.begin(), kScriptFlags.end(), name);
-  return found == kScriptFlags.end() ? 0
-                                     : static_cast<uint8_t>(1 << (found - kScriptFlags.begin()));
+  if (found == kScriptFlags.end()) {
+    return 0;
+  }
+  return static_cast<uint8_t>(1 << (found - kScriptFlags.begin()));
 }
 
 std::string_view function_name_error(std::string_view name) {
@@ -603,10 +608,11 @@ std::string_view function_name_error(std::string_view name) {
   if (name.size() > kNameBytesMax) {
     return "ERR the name of a library or function has at most 256 bytes";
   }
-  return !name.empty() && std::all_of(name.begin(), name.end(), is_allowed)
-             ? ""
-             : "ERR Library names can only contain letters, numbers, or underscores(_) and must be "
-               "at least one character long";
+  if (!name.empty() && std::all_of(name.begin(), name.end(), is_allowed)) {
+    return "";
+  }
+  return "ERR Library names can only contain letters, numbers, or underscores(_) and must be "
+         "at least one character long";
 }
 
 std::span<const Command> script_commands() { return kScriptCommands; }

@@ -88,7 +88,10 @@ void read_users(const Place& place, OnUsers done, Users users = {}) {
 
 const meta::Principal* find_user(const Users& users, std::string_view name) {
   const auto found = std::ranges::find(users, name, &meta::Principal::name);
-  return found == users.end() ? nullptr : &*found;
+  if (found == users.end()) {
+    return nullptr;
+  }
+  return &*found;
 }
 
 // ---- showing users ------------------------------------------------------------------------------
@@ -110,20 +113,31 @@ AclRules rules_in(const meta::Principal& user, const std::string& keyspace) {
       continue;
     }
     const std::string space = rules.keys.empty() ? "" : " ";
-    const std::string_view access = (grant.rights & rights::kWrite) == 0  ? "%R~"
-                                    : (grant.rights & rights::kRead) == 0 ? "%W~"
-                                                                          : "~";
+    std::string_view access = "~";
+    if ((grant.rights & rights::kWrite) == 0) {
+      access = "%R~";
+    } else if ((grant.rights & rights::kRead) == 0) {
+      access = "%W~";
+    }
     rules.keys += space + std::string(access) + grant.prefix + "*";
     rules.channels += space + "&" + grant.prefix + "*";
     all_rights |= grant.rights;
     denied |= grant.denied;
   }
-  rules.commands = all_rights == 0                      ? "-@all"
-                   : (all_rights & rights::kAdmin) != 0 ? "+@all"
-                   : (all_rights & rights::kWrite) == 0 ? "-@all +@read"
-                   : (all_rights & rights::kRead) == 0  ? "-@all +@write"
-                                                        : "+@all -@admin";
-  rules.commands += (denied & rights::kDangerous) != 0 ? " -@dangerous" : "";
+  if (all_rights == 0) {
+    rules.commands = "-@all";
+  } else if ((all_rights & rights::kAdmin) != 0) {
+    rules.commands = "+@all";
+  } else if ((all_rights & rights::kWrite) == 0) {
+    rules.commands = "-@all +@read";
+  } else if ((all_rights & rights::kRead) == 0) {
+    rules.commands = "-@all +@write";
+  } else {
+    rules.commands = "+@all -@admin";
+  }
+  if ((denied & rights::kDangerous) != 0) {
+    rules.commands += " -@dangerous";
+  }
   return rules;
 }
 
@@ -135,11 +149,16 @@ void start_acl_list(Client& client, Arguments, Ticket ticket) {
       reply.array(users.size());
       for (const meta::Principal& user : users) {
         const AclRules rules = rules_in(user, place.client().scope().keyspace_name());
-        const std::string patterns =
-            rules.keys.empty() ? "" : rules.keys + " " + rules.channels + " ";
+        std::string patterns;
+        if (!rules.keys.empty()) {
+          patterns = rules.keys + " " + rules.channels + " ";
+        }
         const std::string flags = user.hash.empty() ? " on nopass " : " on ";
-        reply.bulk(kWithRules ? "user " + user.name + flags + patterns + rules.commands
-                              : user.name);
+        if (kWithRules) {
+          reply.bulk("user " + user.name + flags + patterns + rules.commands);
+        } else {
+          reply.bulk(user.name);
+        }
       }
     });
   });
@@ -174,10 +193,12 @@ void start_acl_getuser(Client& client, Arguments arguments, Ticket ticket) {
 // Returns false, and replies with an error, if this node cannot change users now.
 bool admit_user_change(const Place& place) {
   const Context& context = place.client().context();
-  const Status status =
-      context.gate == nullptr || !context.put_user
-          ? Status(Code::kInvalidArgument, "users can only be changed if access.control is on")
-          : context.gate->may_change();
+  Status status;
+  if (context.gate == nullptr || !context.put_user) {
+    status = Status(Code::kInvalidArgument, "users can only be changed if access.control is on");
+  } else {
+    status = context.gate->may_change();
+  }
   if (!status.ok()) {
     place.fail(status);
   }
@@ -215,8 +236,12 @@ struct AclChange {
       granted |= word == "+@read" ? rights::kRead : rights::kWrite;
     } else if (word == "-@dangerous") {
       denied = rights::kDangerous;
+    } else if (word == "allkeys") {
+      return add_pattern("~*");
+    } else if (word == "allchannels") {
+      return add_pattern("&*");
     } else if (word != "-@admin") {  // a no-op: ACL SETUSER never grants the admin role
-      return add_pattern(word == "allkeys" ? "~*" : word == "allchannels" ? "&*" : rule);
+      return add_pattern(rule);
     }
     return true;
   }

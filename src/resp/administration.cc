@@ -56,7 +56,10 @@ int64_t followers_with_writes(Client& client) {
   for (const SlotsView& slots : client.context().topology.view().slots) {
     least = std::min(least, (slots.others.size() + 1) / 2);
   }
-  return least == SIZE_MAX ? 0 : static_cast<int64_t>(least);
+  if (least == SIZE_MAX) {
+    return 0;
+  }
+  return static_cast<int64_t>(least);
 }
 
 std::string_view wait_timeout_error(std::string_view word) {
@@ -204,9 +207,13 @@ const Setting* find_setting(std::string_view name) {
 
 std::string value_here(Client& client, const Setting& setting) {
   const auto& changed = client.context().ignored_settings;
-  return setting.value != nullptr         ? setting.value(client)
-         : changed.contains(setting.name) ? std::to_string(changed.at(setting.name))
-                                          : std::string(setting.first);
+  if (setting.value != nullptr) {
+    return setting.value(client);
+  }
+  if (changed.contains(setting.name)) {
+    return std::to_string(changed.at(setting.name));
+  }
+  return std::string(setting.first);
 }
 
 // Parses a size with Redis's units, where "k" is 1,000 bytes and "kb" is 1,024.
@@ -316,7 +323,10 @@ std::string_view value_error(Client& client, const Setting& setting, std::string
   int64_t number = 0;
   const bool is_memory = setting.kind == SettingKind::kMemory;
   if (setting.kind == SettingKind::kFixed || (is_memory && !client.context().set_memory_limit)) {
-    return value_here(client, setting) == value ? "" : "can't set immutable config";
+    if (value_here(client, setting) == value) {
+      return "";
+    }
+    return "can't set immutable config";
   }
   if (is_memory && !parse_memory(value).has_value()) {
     return "argument must be a memory value";
@@ -328,7 +338,10 @@ std::string_view value_error(Client& client, const Setting& setting, std::string
     return "only administrators of the cluster may change this setting";
   }
   if (setting.kind == SettingKind::kNode && (number < setting.min || number > setting.max)) {
-    return number < 0 ? "argument must not be negative" : "argument is too large";
+    if (number < 0) {
+      return "argument must not be negative";
+    }
+    return "argument is too large";
   }
   return "";
 }
@@ -399,7 +412,11 @@ void run_config_resetstat(Client& client, Arguments, Reply& reply) {
   context.commands = context.errors = context.reads_here = 0;
   context.lookups = {};
   context.errors_by_code.clear();
-  context.stats_at_reset = context.process_stats ? context.process_stats() : ProcessStats();
+  if (context.process_stats) {
+    context.stats_at_reset = context.process_stats();
+  } else {
+    context.stats_at_reset = ProcessStats();
+  }
   context.table.forget_counts();
   reply.ok();
 }

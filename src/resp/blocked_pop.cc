@@ -29,7 +29,10 @@ redis::Type type_awaited_by(const redis::Command& command) {
   if (command.group == "list") {
     return redis::Type::kList;
   }
-  return command.group == "stream" ? redis::Type::kStream : redis::Type::kSortedSet;
+  if (command.group == "stream") {
+    return redis::Type::kStream;
+  }
+  return redis::Type::kSortedSet;
 }
 
 }  // namespace
@@ -111,10 +114,12 @@ void BlockedPop::retry(bool expects_element) {
   parts_.scope.when_current([this, self = shared_from_this(), attempt] {
     Reader reader(words_);
     std::vector<std::string_view> words;
-    const Status status =
-        redis::read_command(reader, words)
-            ? kv::Api::permit(parts_.scope.caller(), parts_.scope.keyspace(), command_, words)
-            : Status(Code::kInternal, "cannot decode the blocked command");
+    Status status;
+    if (redis::read_command(reader, words)) {
+      status = kv::Api::permit(parts_.scope.caller(), parts_.scope.keyspace(), command_, words);
+    } else {
+      status = Status(Code::kInternal, "cannot decode the blocked command");
+    }
     if (status.ok()) {
       send(attempt);
     } else {
@@ -321,7 +326,9 @@ void WaitQueues::on_change(GroupId, kv::KeyspaceId keyspace, const kv::Change& c
     if (reads_stream || can_pop) {
       pop->note_change(change.revision);
       woken.push_back(pop->shared_from_this());
-      elements -= elements > 0 ? 1 : 0;
+      if (elements > 0) {
+        --elements;
+      }
     }
   }
   for (const std::shared_ptr<BlockedPop>& pop : woken) {

@@ -266,7 +266,10 @@ std::string Client::rights_error(const Table::Entry& entry) const {
   if ((flags & kDangerous) != 0 && !scope_.may(rights::kDangerous, "")) {
     return "NOPERM this user has no permissions to run the '" + entry.name + "' command";
   }
-  return (flags & kAdmin) != 0 ? scope_.trust_error() : std::string();
+  if ((flags & kAdmin) == 0) {
+    return {};
+  }
+  return scope_.trust_error();
 }
 
 // Returns the error text if this client may not send the command, otherwise an empty string.
@@ -324,7 +327,10 @@ void Client::queue(Table::Entry& entry, Arguments arguments) {
   const bool is_in_machine =
       entry.command != nullptr &&
       !(has_partitions && (entry.command->flags & (kAllKeys | kEveryGroup)) != 0);
-  std::string error = is_in_machine ? command_error(*entry.command, arguments) : "";
+  std::string error;
+  if (is_in_machine) {
+    error = command_error(*entry.command, arguments);
+  }
   if (error.empty()) {
     error = transaction_.queue(entry, arguments, is_in_machine);
   }
@@ -707,7 +713,10 @@ void Client::finish(Ticket ticket, const Status& status, OnUnanswered reaction,
 // ---- reset and disconnection --------------------------------------------------------------------
 
 std::string_view Client::last_command() const {
-  return current_ == nullptr ? std::string_view("NULL") : current_->name;
+  if (current_ == nullptr) {
+    return std::string_view("NULL");
+  }
+  return current_->name;
 }
 
 void Client::end_key_watch() {

@@ -56,7 +56,10 @@ NodeId first_of(const ClusterView& view, const SlotsView& slots) {
   }
   const auto other = std::find_if(slots.others.begin(), slots.others.end(),
                                   [&](NodeId id) { return is_served(view, id); });
-  return slots.leader.none() && other != slots.others.end() ? *other : view.self;
+  if (slots.leader.none() && other != slots.others.end()) {
+    return *other;
+  }
+  return view.self;
 }
 
 std::vector<NodeId> rest_of(const ClusterView& view, const SlotsView& slots) {
@@ -146,7 +149,13 @@ void run_nodes(Client& client, Arguments, Reply& reply) {
   for (const NodeView& node : view.nodes) {
     text += node_name(view.cluster_id, node.id) + " " + node.host + ":" +
             std::to_string(node.port) + "@" + std::to_string(node.peer_port) + " ";
-    text += node.id == view.self ? "myself,master" : node.alive ? "master" : "master,fail";
+    if (node.id == view.self) {
+      text += "myself,master";
+    } else if (node.alive) {
+      text += "master";
+    } else {
+      text += "master,fail";
+    }
     text += " - 0 0 " + std::to_string(view.epoch) + (node.alive ? " connected" : " disconnected");
     for (const SlotsView& slots : view.slots) {
       if (first_of(view, slots) == node.id) {

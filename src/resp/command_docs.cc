@@ -28,8 +28,10 @@ constexpr FlagName kFlagNames[] = {
 // remove), and the operation on the value.
 std::vector<std::string_view> uses_of(const Row& row, bool is_first_key) {
   if (row.name.ends_with("lmove") || row.name.ends_with("rpoplpush") || row.name == "smove") {
-    return is_first_key ? std::vector<std::string_view>{"RW", "access", "delete"}
-                        : std::vector<std::string_view>{"RW", "insert"};
+    if (is_first_key) {
+      return std::vector<std::string_view>{"RW", "access", "delete"};
+    }
+    return std::vector<std::string_view>{"RW", "insert"};
   }
   struct Use {
     std::string_view name;
@@ -46,11 +48,16 @@ std::vector<std::string_view> uses_of(const Row& row, bool is_first_key) {
   };
   for (const Use& use : kUses) {
     if (use.name == row.name) {
-      return use.content.empty() ? std::vector{use.access} : std::vector{use.access, use.content};
+      if (use.content.empty()) {
+        return std::vector{use.access};
+      }
+      return std::vector{use.access, use.content};
     }
   }
-  return (row.flags & kWrite) != 0 ? std::vector<std::string_view>{"RW", "update"}
-                                   : std::vector<std::string_view>{"RO", "access"};
+  if ((row.flags & kWrite) != 0) {
+    return std::vector<std::string_view>{"RW", "update"};
+  }
+  return std::vector<std::string_view>{"RO", "access"};
 }
 
 void write_uses(const Row& row, bool is_first_key, Reply& reply) {
@@ -293,7 +300,10 @@ void run_command_list(Client& client, Arguments arguments, Reply& reply) {
     reply.error(kSyntaxError);
     return;
   }
-  const std::string wanted = is_filtered ? lower_case(arguments[4]) : "";
+  std::string wanted;
+  if (is_filtered) {
+    wanted = lower_case(arguments[4]);
+  }
   const std::optional<Glob> pattern = Glob::compile(by_pattern ? wanted : "*");
   if (!pattern.has_value()) {
     return reply.error(redis::kPatternTooLong);
@@ -328,9 +338,11 @@ std::vector<std::string_view> keys_of(Client& client, Arguments whole, const Row
   std::string error;
   const Table::Entry* const entry = client.context().table.find(whole, error);
   if (entry == nullptr) {
-    reply.error(client.context().table.named_by(whole) != nullptr
-                    ? "ERR Invalid number of arguments specified for command"
-                    : "ERR Invalid command specified");
+    if (client.context().table.named_by(whole) != nullptr) {
+      reply.error("ERR Invalid number of arguments specified for command");
+    } else {
+      reply.error("ERR Invalid command specified");
+    }
     return {};
   }
   const Row& row = *entry->row;
@@ -348,8 +360,11 @@ std::vector<std::string_view> keys_of(Client& client, Arguments whole, const Row
     (entry->command != nullptr ? *entry->command : plain).add_keys(whole, uses);
   }
   if (uses.empty()) {
-    reply.error(has_movable_keys(*entry) ? "ERR Invalid arguments specified for command"
-                                         : "ERR The command has no key arguments");
+    if (has_movable_keys(*entry)) {
+      reply.error("ERR Invalid arguments specified for command");
+    } else {
+      reply.error("ERR The command has no key arguments");
+    }
   }
   std::vector<std::string_view> keys;
   for (const redis::KeyUse& use : uses) {

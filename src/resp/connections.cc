@@ -113,8 +113,10 @@ std::string check_name(const std::string& what, std::string_view name) {
   }
   const bool is_printable =
       std::all_of(name.begin(), name.end(), [](char c) { return c >= '!' && c <= '~'; });
-  return is_printable ? ""
-                      : "ERR " + what + " cannot contain spaces, newlines or special characters.";
+  if (is_printable) {
+    return "";
+  }
+  return "ERR " + what + " cannot contain spaces, newlines or special characters.";
 }
 
 constexpr char kClientNames[] = "Client names";
@@ -296,20 +298,38 @@ std::string local_address(Connection& connection) {
 
 std::string_view user_of(Connection& connection) {
   Client& client = client_of(connection);
-  return client.caller() == nullptr || client.scope().is_anonymous() ? std::string_view("default")
-                                                                     : client.caller()->name();
+  if (client.caller() == nullptr || client.scope().is_anonymous()) {
+    return std::string_view("default");
+  }
+  return client.caller()->name();
 }
 
 std::string client_flags(Client& client) {
   std::string flags;
-  flags += !client.subscriber().topics().empty() ? "P" : "";
-  flags += client.context().monitors.contains(client) ? "O" : "";
-  flags += client.is_blocked() ? "b" : "";
-  flags += client.context().tracking.find(client.connection().id()) != nullptr ? "t" : "";
-  flags += client.attributes.read_only ? "r" : "";
-  flags += client.transaction().is_open() ? "x" : "";
-  flags += client.attributes.no_evict ? "e" : "";
-  flags += client.attributes.no_touch ? "T" : "";
+  if (!client.subscriber().topics().empty()) {
+    flags += "P";
+  }
+  if (client.context().monitors.contains(client)) {
+    flags += "O";
+  }
+  if (client.is_blocked()) {
+    flags += "b";
+  }
+  if (client.context().tracking.find(client.connection().id()) != nullptr) {
+    flags += "t";
+  }
+  if (client.attributes.read_only) {
+    flags += "r";
+  }
+  if (client.transaction().is_open()) {
+    flags += "x";
+  }
+  if (client.attributes.no_evict) {
+    flags += "e";
+  }
+  if (client.attributes.no_touch) {
+    flags += "T";
+  }
   return flags.empty() ? "N" : flags;
 }
 
@@ -577,7 +597,10 @@ struct ClientList {
   std::string parse(Arguments arguments) {
     if (arguments.size() == 4 && is_word(arguments[2], "type")) {
       type = arguments[3];
-      return is_known_type(*type) ? "" : "ERR Unknown client type '" + *type + "'";
+      if (is_known_type(*type)) {
+        return "";
+      }
+      return "ERR Unknown client type '" + *type + "'";
     }
     if (arguments.size() > 3 && is_word(arguments[2], "id")) {
       for (const std::string_view word : arguments.subspan(3)) {

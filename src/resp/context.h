@@ -135,7 +135,10 @@ struct Context : Backend {
     return verb::api_of<M>(services);
   }
   [[nodiscard]] uint64_t memory_limit() const {
-    return process_stats ? process_stats().state_bytes_max : 0;
+    if (!process_stats) {
+      return 0;
+    }
+    return process_stats().state_bytes_max;
   }
 
   std::span<const verb::AnyApi> services;

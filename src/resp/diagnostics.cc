@@ -49,9 +49,11 @@ constexpr std::array<Escape, 256> kEscapes = [] {
   constexpr std::string_view kLetters = "\\\"nrtab";
   std::array<Escape, 256> escapes = {};
   for (size_t byte = 0; byte < escapes.size(); ++byte) {
-    escapes[byte] = byte >= ' ' && byte <= '~'
-                        ? Escape{{static_cast<char>(byte)}, 1}
-                        : Escape{{'\\', 'x', kHex[byte / 16], kHex[byte % 16]}, 4};
+    if (byte >= ' ' && byte <= '~') {
+      escapes[byte] = Escape{{static_cast<char>(byte)}, 1};
+    } else {
+      escapes[byte] = Escape{{'\\', 'x', kHex[byte / 16], kHex[byte % 16]}, 4};
+    }
   }
   for (size_t at = 0; at < kSpecial.size(); ++at) {
     escapes[static_cast<uint8_t>(kSpecial[at])] = {{'\\', kLetters[at]}, 2};

@@ -41,9 +41,13 @@ void add_server(const Facts& facts, Page& page) {
   const ClusterView view = facts.context.topology.view();
   const auto uptime = static_cast<uint64_t>((context.clock.now() - context.begun).millis() / 1'000);
   page.line("redis_version", redis::kRedisVersion);
-  page.line("redis_mode", context.is_sentinel ? "sentinel"
-                          : facts.is_cluster  ? "cluster"
-                                              : "standalone");
+  const char* mode = "standalone";
+  if (context.is_sentinel) {
+    mode = "sentinel";
+  } else if (facts.is_cluster) {
+    mode = "cluster";
+  }
+  page.line("redis_mode", mode);
   page.line("quorate_version", context.version);
   page.line("os", "Linux");
   page.line("arch_bits", 64);
@@ -51,7 +55,13 @@ void add_server(const Facts& facts, Page& page) {
   page.line("process_id", context.process);
   page.line("run_id", node_name(view.cluster_id, view.self));
   const NodeView* const self = view.node(view.self);
-  page.line("tcp_port", context.is_sentinel ? facts.port : self == nullptr ? 0 : self->port);
+  uint64_t port = 0;
+  if (context.is_sentinel) {
+    port = facts.port;
+  } else if (self != nullptr) {
+    port = self->port;
+  }
+  page.line("tcp_port", port);
   page.line("server_time_usec", static_cast<uint64_t>(context.clock.wall().micros()));
   page.line("uptime_in_seconds", uptime);
   page.line("uptime_in_days", uptime / 86'400);
@@ -62,7 +72,9 @@ void add_clients(const Facts& facts, Page& page) {
   page.line("maxclients", facts.context.server.connections_max());
   uint64_t blocked = 0;
   for (const std::shared_ptr<Connection>& each : facts.context.server.all()) {
-    blocked += client_of(*each).is_blocked() ? 1 : 0;
+    if (client_of(*each).is_blocked()) {
+      ++blocked;
+    }
   }
   page.line("blocked_clients", blocked);
   page.line("pubsub_clients", facts.context.subscribers.clients());

@@ -103,7 +103,9 @@ bool KvWords::read_number(std::string_view word, std::string_view text, uint32_t
   } else {
     return false;
   }
-  error = is_number ? error : kNotAnInteger;
+  if (!is_number) {
+    error = kNotAnInteger;
+  }
   return true;
 }
 
@@ -126,7 +128,10 @@ std::string KvWords::read(Arguments arguments, size_t at, uint32_t known) {
 
 // The maximum staleness of a read in milliseconds; -1 if it is unknown.
 int64_t staleness_millis(const state::Origin& origin) {
-  return origin.staleness < Duration::nanos(INT64_MAX) ? origin.staleness.millis() : -1;
+  if (origin.staleness >= Duration::nanos(INT64_MAX)) {
+    return -1;
+  }
+  return origin.staleness.millis();
 }
 
 // Writes the first two of the three elements of a page: the cursor of the next page (empty after
@@ -437,7 +442,10 @@ constexpr uint64_t kKvPageBytesMax = limits::kScanBytesMax / 2;
 // Returns the reply size to reserve for a scan. A page with values may have megabytes, so this
 // reserves enough that only a few such scans can be in flight on one connection.
 size_t bytes_of(const KvWords& words) {
-  return words.is_bare ? Client::kUnknownBytes : limits::kRespOutputBytesMax / 4;
+  if (words.is_bare) {
+    return Client::kUnknownBytes;
+  }
+  return limits::kRespOutputBytesMax / 4;
 }
 
 // KV.SCAN [options]
@@ -593,9 +601,11 @@ Taken txn(Client& client, Arguments arguments) {
   Route route;
   for (const TxnWords::Step& step : words->steps()) {
     if (error.empty()) {
-      error = client.add_route(*step.command, step.arguments, route)
-                  ? client.command_error(*step.command, step.arguments)
-                  : kCrossSlot;
+      if (client.add_route(*step.command, step.arguments, route)) {
+        error = client.command_error(*step.command, step.arguments);
+      } else {
+        error = kCrossSlot;
+      }
     }
     if (error.empty()) {
       client.track_reads(*step.command, client.uses());
@@ -757,7 +767,10 @@ class WatchSink final : public kv::Watches::Sink {
  private:
   [[nodiscard]] std::shared_ptr<Connection> open_connection() const {
     const std::shared_ptr<Connection> connection = connection_.lock();
-    return connection != nullptr && connection->is_open() ? connection : nullptr;
+    if (connection != nullptr && connection->is_open()) {
+      return connection;
+    }
+    return nullptr;
   }
   template <class Write>
   void push(Write&& write) {

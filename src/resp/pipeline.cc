@@ -315,7 +315,10 @@ void Pipeline::on_answer(const kv::Ran& ran) {
     sent_.has_speculative = sent_.has_speculative || (ran.end == kv::Ran::End::kTooLong &&
                                                       sent_.run.kind != kv::Run::Kind::kBlocking);
     // Each attempt scans the arguments several times, so a large batch yields to others first.
-    return sent_.commands.size() > kRunBytesMax ? send_later(kRetryPauseStep) : send();
+    if (sent_.commands.size() > kRunBytesMax) {
+      return send_later(kRetryPauseStep);
+    }
+    return send();
   }
   report_if_slow(ran.sizes.size());
   backend_.lookups += ran.lookups;

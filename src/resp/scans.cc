@@ -86,8 +86,14 @@ class KeyScan : public std::enable_shared_from_this<KeyScan> {
       return place_.fail(page.status());
     }
     const bool wants_more = on_page_(plan_.groups[group_], *page);
-    begin_ = page->resume.empty() ? plan_.prefix : std::string(page->resume) + '\0';
-    group_ += page->resume.empty() ? 1 : 0;
+    if (page->resume.empty()) {
+      begin_ = plan_.prefix;
+    } else {
+      begin_ = std::string(page->resume) + '\0';
+    }
+    if (page->resume.empty()) {
+      ++group_;
+    }
     if (!wants_more || group_ == plan_.groups.size() || place_.connection->is_closed()) {
       return place_.finish(write_reply_);
     }
@@ -228,7 +234,11 @@ struct ScanCall {
     if (!page.resume.empty()) {
       position = position_of(keyspace, group, page.resume);
     } else {
-      position = group == last_group ? "" : position_of(keyspace, group + 1, {});
+      if (group == last_group) {
+        position = "";
+      } else {
+        position = position_of(keyspace, group + 1, {});
+      }
     }
     return keys_left > 0 &&
            found.bytes + found.keys.size() * sizeof(std::string) < limits::kScanBytesMax / 2;

@@ -115,7 +115,9 @@ void Scope::end_recheck(const Result<CallerRef>& admitted) {
   if (admitted.status().code() == Code::kUnavailable) {
     return;
   }
-  revocations_ += admitted.ok() && (*admitted)->keeps_grants_of(*caller_) ? 0 : 1;
+  if (!admitted.ok() || !(*admitted)->keeps_grants_of(*caller_)) {
+    ++revocations_;
+  }
   set_caller(admitted.ok() ? *admitted : nullptr);
   // The node was too busy to check the password, which may well be right. Close the connection,
   // because connection pools log in again after a disconnection, but not after NOAUTH.
@@ -134,7 +136,11 @@ void Scope::when_current(UniqueFunction<void()> then) {
 }
 
 void Scope::set_caller(CallerRef caller) {
-  caller_ = caller == nullptr && backend_.gate != nullptr ? anonymous_caller() : std::move(caller);
+  if (caller == nullptr && backend_.gate != nullptr) {
+    caller_ = anonymous_caller();
+  } else {
+    caller_ = std::move(caller);
+  }
   connection_.set_known(!is_anonymous());
 }
 
@@ -155,8 +161,14 @@ bool Scope::has_grant() const {
 }
 
 std::string Scope::trust_error() const {
-  const Status status = caller_ == nullptr ? Status() : backend_.gate->may_trust(*caller_);
-  return status.ok() ? "" : "CLUSTERDOWN " + std::string(status.message());
+  Status status;
+  if (caller_ != nullptr) {
+    status = backend_.gate->may_trust(*caller_);
+  }
+  if (!status.ok()) {
+    return "CLUSTERDOWN " + std::string(status.message());
+  }
+  return "";
 }
 
 void Scope::audit(std::string_view action, std::string_view outcome) const {
@@ -186,7 +198,10 @@ void Scope::use(const std::string& keyspace, Done done) {
 std::string Scope::database_name() const { return kv::name_of_database(db_, keyspace_name()); }
 
 std::string Scope::keyspace_name() const {
-  return keyspace_name_.empty() ? std::string(Caller::kDefaultScopeName) : keyspace_name_;
+  if (keyspace_name_.empty()) {
+    return std::string(Caller::kDefaultScopeName);
+  }
+  return keyspace_name_;
 }
 
 void Scope::resolve_again() {
@@ -199,7 +214,9 @@ void Scope::resolve_again() {
       keyspace_name_, [this, name = keyspace_name_, owner = connection_.shared_from_this()](
                           const Status& status, kv::KeyspaceId found) {
         if (name == keyspace_name_) {  // otherwise the client has switched keyspaces meanwhile
-          keyspace_ = status.ok() ? found : keyspace_;
+          if (status.ok()) {
+            keyspace_ = found;
+          }
           is_keyspace_dropped_ = status.code() == Code::kNotFound;
         }
       });

@@ -27,7 +27,10 @@ Routing routing_of(const redis::Command& command) {
   }
   // Commands that neither write nor run Lua are first tried as local reads. That includes PUBLISH,
   // which writes nothing unless the channel has a subscriber.
-  return (command.flags & (kWrite | kRunsLua)) == 0 ? Routing::kLocalRead : Routing::kPipeline;
+  if ((command.flags & (kWrite | kRunsLua)) == 0) {
+    return Routing::kLocalRead;
+  }
+  return Routing::kPipeline;
 }
 
 }  // namespace
@@ -98,8 +101,11 @@ Table::Entry& Table::add(const Row& row, const Row* parent) {
   Entry& entry = entries_.emplace_back();
   entry.row = &row;
   entry.parent = parent;
-  entry.name = parent == nullptr ? std::string(row.name)
-                                 : std::string(parent->name) + "|" + std::string(row.name);
+  if (parent == nullptr) {
+    entry.name = std::string(row.name);
+  } else {
+    entry.name = std::string(parent->name) + "|" + std::string(row.name);
+  }
   entry.stats.name = entry.name;
   return entry;
 }
@@ -130,7 +136,10 @@ Table::Entry* Table::find(std::string_view name) {
   }
   std::transform(name.begin(), name.end(), lowered, lower_case_of);
   const auto found = by_name_.find(std::string_view(lowered, name.size()));
-  return found == by_name_.end() ? nullptr : found->second;
+  if (found == by_name_.end()) {
+    return nullptr;
+  }
+  return found->second;
 }
 
 Table::Entry* Table::named_by(Arguments arguments) {
@@ -143,14 +152,20 @@ Table::Entry* Table::named_by(Arguments arguments) {
   const auto named =
       std::find_if(entry->subcommands.begin(), entry->subcommands.end(),
                    [&](const Entry* each) { return is_word(arguments[1], each->row->name); });
-  return named == entry->subcommands.end() ? nullptr : *named;
+  if (named == entry->subcommands.end()) {
+    return nullptr;
+  }
+  return *named;
 }
 
 Table::Entry* Table::find(Arguments arguments, std::string& error) {
   Entry* const entry = named_by(arguments);
   if (entry == nullptr) {
-    error = find(arguments[0]) == nullptr ? redis::unknown_command(arguments)
-                                          : redis::unknown_subcommand(arguments);
+    if (find(arguments[0]) == nullptr) {
+      error = redis::unknown_command(arguments);
+    } else {
+      error = redis::unknown_subcommand(arguments);
+    }
     return nullptr;
   }
   if (entry->row->action.routing == Routing::kContainer ||

@@ -53,8 +53,10 @@ struct ClusterView {
     const auto is_alive = [this](NodeId id) { return node(id) != nullptr && node(id)->alive; };
     const auto alive = static_cast<size_t>(std::ranges::count_if(group.others, is_alive));
     const size_t voters = group.others.size() + (group.leader.none() ? 0 : 1);
-    return group.leader == self ? 2 * (alive + 1) > voters
-                                : is_alive(group.leader) || 2 * alive > voters;
+    if (group.leader == self) {
+      return 2 * (alive + 1) > voters;
+    }
+    return is_alive(group.leader) || 2 * alive > voters;
   }
 };
 

@@ -67,8 +67,12 @@ std::string_view Transaction::queue(Table::Entry& entry, Arguments arguments, bo
     return kTransactionsBusy;
   }
   all.command_bytes = bytes;
-  all.cluster_reads += is_cluster_read ? 1 : 0;
-  all.slow_commands += is_slow ? 1 : 0;
+  if (is_cluster_read) {
+    ++all.cluster_reads;
+  }
+  if (is_slow) {
+    ++all.slow_commands;
+  }
   Queued& queued = all.commands.emplace_back(Queued{&entry, {}, is_in_machine});
   for (const std::string_view argument : arguments) {
     queued.arguments.emplace_back(all.bytes.emplace_back(argument));

@@ -8,19 +8,29 @@ namespace {
 
 bool parse_what(std::string_view word, kv::Compare::What& what) {
   using What = kv::Compare::What;
-  what = is_word(word, "created")    ? What::kCreated
-         : is_word(word, "revision") ? What::kModified
-         : is_word(word, "value")    ? What::kValue
-                                     : What::kVersion;
+  if (is_word(word, "created")) {
+    what = What::kCreated;
+  } else if (is_word(word, "revision")) {
+    what = What::kModified;
+  } else if (is_word(word, "value")) {
+    what = What::kValue;
+  } else {
+    what = What::kVersion;
+  }
   return what != What::kVersion || is_word(word, "version");
 }
 
 bool parse_relation(std::string_view word, kv::Compare::Relation& relation) {
   using Relation = kv::Compare::Relation;
-  relation = word == "!="  ? Relation::kNotEqual
-             : word == "<" ? Relation::kLess
-             : word == ">" ? Relation::kGreater
-                           : Relation::kEqual;
+  if (word == "!=") {
+    relation = Relation::kNotEqual;
+  } else if (word == "<") {
+    relation = Relation::kLess;
+  } else if (word == ">") {
+    relation = Relation::kGreater;
+  } else {
+    relation = Relation::kEqual;
+  }
   return relation != Relation::kEqual || word == "=";
 }
 
@@ -49,7 +59,10 @@ std::string read_compare(Arguments words, size_t& at, kv::Compare& compare) {
     compare.value = operand;
     return {};
   }
-  return read_whole(operand, compare.number) ? std::string() : kNotAnInteger;
+  if (read_whole(operand, compare.number)) {
+    return {};
+  }
+  return kNotAnInteger;
 }
 
 }  // namespace
@@ -72,7 +85,9 @@ std::string TxnWords::read(Arguments given) {
     step.command->add_keys(step.arguments, uses);
   }
   for (const redis::KeyUse& use : uses) {
-    error = error.empty() ? std::string(redis::key_error(use.key)) : error;
+    if (error.empty()) {
+      error = std::string(redis::key_error(use.key));
+    }
   }
   return error;
 }

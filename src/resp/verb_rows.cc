@@ -122,7 +122,11 @@ void start_verb(Client& client, Arguments arguments, Ticket ticket) {
   verb::CallOptions options = call_options(client);
   if (verb.may_wait) {
     const Duration wait = source.duration({.name = "wait", .rule = kWaitRule}).value_or(Duration());
-    options.until = wait == Duration() ? Instant() : client.context().clock.now() + wait;
+    if (wait == Duration()) {
+      options.until = Instant();
+    } else {
+      options.until = client.context().clock.now() + wait;
+    }
   }
   const auto ended = std::make_shared<bool>(false);
   const uint64_t call =

@@ -55,7 +55,10 @@ bool Liveness::alive(NodeId peer, Instant now) const {
 
 uint8_t Liveness::level_of(NodeId peer) const {
   const auto found = peers_.find(peer);
-  return found == peers_.end() ? 0 : found->second.level;
+  if (found == peers_.end()) {
+    return 0;
+  }
+  return found->second.level;
 }
 
 std::vector<NodeId> Liveness::take_lost(Instant now) {
@@ -148,17 +151,26 @@ std::optional<Duration> Distances::measured(NodeId peer) const {
   const auto known = peers_.find(peer);
   const Duration least =
       known == peers_.end() ? kNoSample : std::min(known->second.least, known->second.least_before);
-  return least == kNoSample ? std::nullopt : std::optional(least);
+  if (least == kNoSample) {
+    return std::nullopt;
+  }
+  return least;
 }
 
 Duration Distances::followed(NodeId peer) const {
   const auto known = peers_.find(peer);
-  return known == peers_.end() ? Duration() : known->second.followed;
+  if (known == peers_.end()) {
+    return Duration();
+  }
+  return known->second.followed;
 }
 
 std::optional<Distances::Habits> Distances::habits(NodeId peer) const {
   const auto known = peers_.find(peer);
-  return known == peers_.end() ? std::nullopt : std::optional(known->second.habits);
+  if (known == peers_.end()) {
+    return std::nullopt;
+  }
+  return known->second.habits;
 }
 
 }  // namespace quorate::rpc

@@ -44,7 +44,9 @@ size_t CatchUp::behind(Instant now) {
     if (!std::exchange(doubt.is_asked, true)) {
       ask(id);
     }
-    count += doubt.due <= now ? 1 : 0;
+    if (doubt.due <= now) {
+      ++count;
+    }
   }
   return count;
 }
@@ -228,14 +230,20 @@ NodeId NodeAdmin::leader_of(GroupId group) const {
   }
   const meta::Map* known = map();
   const meta::Group* entry = known == nullptr ? nullptr : known->group(group);
-  return entry == nullptr ? NodeId() : entry->reported.leader;
+  if (entry == nullptr) {
+    return NodeId();
+  }
+  return entry->reported.leader;
 }
 
 std::string NodeAdmin::leader_http(GroupId group) {
   const NodeId leader = leader_of(group);
   const meta::Map* known = map();
   const meta::Node* node = known == nullptr ? nullptr : known->node(leader);
-  return node == nullptr ? "" : node->addresses.http;
+  if (node == nullptr) {
+    return "";
+  }
+  return node->addresses.http;
 }
 
 void NodeAdmin::list_nodes(http::ClusterStatus& status) const {
@@ -269,15 +277,25 @@ void NodeAdmin::list_nodes(http::ClusterStatus& status) const {
     node.alive = node.id == parts_.node.id() || parts_.node.peers().is_alive(node.id);
     if (node.alive) {
       const NodeSample* const said = view_ == nullptr ? nullptr : view_->of(node.id);
-      node.version = node.id == status.node ? status.version : said != nullptr ? said->version : "";
+      if (node.id == status.node) {
+        node.version = status.version;
+      } else if (said != nullptr) {
+        node.version = said->version;
+      } else {
+        node.version = "";
+      }
       node.level = parts_.node.peers().level_of(node.id);
     }
     for (const http::GroupStatus& group : status.groups) {
       const auto holds = [&node](const std::vector<NodeId>& members) {
         return std::find(members.begin(), members.end(), node.id) != members.end();
       };
-      node.leaders += group.leader == node.id ? 1 : 0;
-      node.replicas += holds(group.voters) || holds(group.learners) ? 1 : 0;
+      if (group.leader == node.id) {
+        ++node.leaders;
+      }
+      if (holds(group.voters) || holds(group.learners)) {
+        ++node.replicas;
+      }
     }
   }
 }
@@ -470,9 +488,13 @@ bool NodeAdmin::all_ready(std::string& why) {
 
 std::string NodeAdmin::unready(NodeId peer, Instant since) const {
   const NodeSample* const said = view_ == nullptr ? nullptr : view_->of(peer, since);
-  return !parts_.node.peers().is_alive(peer) ? kNoResponse
-         : said == nullptr                   ? "it has not reported yet"
-                                             : said->unready;
+  if (!parts_.node.peers().is_alive(peer)) {
+    return kNoResponse;
+  }
+  if (said == nullptr) {
+    return "it has not reported yet";
+  }
+  return said->unready;
 }
 
 void NodeAdmin::judge_nodes(http::ClusterStatus& status) {
@@ -483,8 +505,11 @@ void NodeAdmin::judge_nodes(http::ClusterStatus& status) {
     links_changed_at_ = parts_.clock.now();
   }
   for (http::NodeStatus& node : status.nodes) {
-    node.ready_why =
-        node.id == status.node ? status.ready_why : unready(node.id, links_changed_at_);
+    if (node.id == status.node) {
+      node.ready_why = status.ready_why;
+    } else {
+      node.ready_why = unready(node.id, links_changed_at_);
+    }
     node.ready = node.ready_why.empty();
   }
   find_must_run(status, find_badly_connected(parts_.node));
@@ -544,7 +569,9 @@ bool NodeAdmin::ready(std::string& why) {
   if (const Duration age = parts_.long_commands.age_max(); age >= kBlockedMax) {
     why =
         "a command has been blocking its group for " + std::to_string(age.millis() / 1'000) + " s";
-    why += timeout.empty() ? "" : ", and " + timeout;
+    if (!timeout.empty()) {
+      why += ", and " + timeout;
+    }
     return false;
   }
   if (serves(why)) {
@@ -625,7 +652,9 @@ bool NodeAdmin::is_level(const meta::Map& known, std::string& why) {
   for (uint32_t number = 0; !is_rebuilt_ && number < known.groups.size(); ++number) {
     const node::Group* const here = parts_.node.group(GroupId(number));
     const bool is_named = meta::names(known.groups[number].reported.members, parts_.node.id());
-    lacking += (here == nullptr ? is_named : here->raft().suspect()) ? 1 : 0;
+    if (here == nullptr ? is_named : here->raft().suspect()) {
+      ++lacking;
+    }
   }
   is_rebuilt_ = lacking == 0;
   lacking = std::max(lacking, catch_up_.behind(now));
@@ -686,14 +715,20 @@ void NodeAdmin::transfer_leadership(GroupId group, NodeId target, Done done) {
         leader, encode_transfer(group, target), kTransferTimeout,
         [target, done = std::move(done)](const Status& asked, std::string_view answer) mutable {
           const Status status = asked.ok() ? read_transferred(answer) : asked;
-          done(status.ok() ? Result<http::Changed>(http::Changed{.node = target})
-                           : Result<http::Changed>(status));
+          if (status.ok()) {
+            done(http::Changed{.node = target});
+          } else {
+            done(status);
+          }
         });
     return;
   }
   const Status status = here->transfer(target);
-  done(status.ok() ? Result<http::Changed>(http::Changed{.node = target})
-                   : Result<http::Changed>(status));
+  if (status.ok()) {
+    done(http::Changed{.node = target});
+  } else {
+    done(status);
+  }
 }
 
 void NodeAdmin::rebalance(Done done) { command(meta::Rebalance(), std::move(done)); }
@@ -878,8 +913,12 @@ const Metrics& NodeAdmin::metrics() {
   uint64_t lag = 0;
   for (const GroupId id : parts_.node.group_ids()) {
     const node::Group& group = *parts_.node.group(id);
-    led += group.leads() ? 1 : 0;
-    leaderless += group.raft().leader().none() ? 1 : 0;
+    if (group.leads()) {
+      ++led;
+    }
+    if (group.raft().leader().none()) {
+      ++leaderless;
+    }
     for (const raft::PeerView& peer : group.raft().peers()) {
       const Index last = group.raft().last_index();
       lag = std::max(lag, last > peer.match ? last - peer.match : 0);

@@ -72,13 +72,19 @@ wal::SyncPolicy sync_policy(const std::string& word) {
   if (word == "interval") {
     return wal::SyncPolicy::kInterval;
   }
-  return word == "never" ? wal::SyncPolicy::kNever : wal::SyncPolicy::kAlways;
+  if (word == "never") {
+    return wal::SyncPolicy::kNever;
+  }
+  return wal::SyncPolicy::kAlways;
 }
 
 // Returns the address at which others connect to this node: the configured advertise address
 // (`told`) if there is one, and otherwise the address on which the node listens.
 std::string advertised(const std::optional<Address>& told, const Address& listen, uint16_t port) {
-  return told ? told->text() : Address{listen.host, port}.text();
+  if (told) {
+    return told->text();
+  }
+  return Address{listen.host, port}.text();
 }
 
 // The certificate that the listeners present to clients, and the CA that must have signed client
@@ -196,7 +202,9 @@ Result<std::unique_ptr<Assembly>> Assembly::open(const Config& config, const Log
   }
   if (options.resp && config.resp_listen.has_value()) {
     RETURN_IF_ERROR(assembly->open_resp());
-    RETURN_IF_ERROR(config.sentinel_listen.has_value() ? assembly->open_sentinel() : Status());
+    if (config.sentinel_listen.has_value()) {
+      RETURN_IF_ERROR(assembly->open_sentinel());
+    }
   }
   assembly->watch();
   return assembly;
@@ -263,7 +271,9 @@ Status Assembly::prepare_crash_guard(node::Options& options) {
     log_.warning("recovery", {{"note", "crash loop detection is off: " + file.status().message()}});
     // This process cannot advance the completion marks, so a later one must not find them.
     const Status removed = disk_->remove("crashes");
-    RETURN_IF_ERROR(removed.code() == Code::kNotFound ? Status::success() : removed);
+    if (removed.code() != Code::kNotFound) {
+      RETURN_IF_ERROR(removed);
+    }
     return disk_->sync_directory("");
   }
   crash_file_ = std::move(*file);
@@ -423,10 +433,12 @@ Status Assembly::open_http() {
   options.on_timeout = [this](GroupId group, Instant begun, const http::RouteText& route,
                               const Caller* caller) {
     const auto is_under = [&](std::string_view path) { return route.pattern.starts_with(path); };
-    const resp::Subject subject = is_under("/v1/kv") || is_under("/v1/keyspaces")
-                                      ? resp::Subject::kKeys
-                                  : is_under("/v1/caches") ? resp::Subject::kCache
-                                                           : resp::Subject::kService;
+    resp::Subject subject = resp::Subject::kService;
+    if (is_under("/v1/kv") || is_under("/v1/keyspaces")) {
+      subject = resp::Subject::kKeys;
+    } else if (is_under("/v1/caches")) {
+      subject = resp::Subject::kCache;
+    }
     node_->requests().note_timeout(
         group, {begun, !is_under("/v1/") || !resp::is_timeout_conclusive(caller, subject),
                 user_hash_of(caller)});

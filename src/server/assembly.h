@@ -96,7 +96,10 @@ class Assembly {
   [[nodiscard]] node::Node& node() { return *node_; }
   // Returns the disk error after which the process must exit, or success if there is none.
   [[nodiscard]] const Status& failure() const {
-    return node_->failure().ok() ? spill_->damage() : node_->failure();
+    if (!node_->failure().ok()) {
+      return node_->failure();
+    }
+    return spill_->damage();
   }
   [[nodiscard]] Metrics& metrics() { return metrics_; }
   [[nodiscard]] kv::Api& kv() { return *kv_; }

@@ -179,7 +179,9 @@ int show(const std::string& directory) {
 
 int make(const std::string& directory, const CertificateRequest& request) {
   Status status = ensure_authority(directory);
-  status = status.ok() ? make_certificate(directory, request) : status;
+  if (status.ok()) {
+    status = make_certificate(directory, request);
+  }
   if (!status.ok()) {
     return failed(status);
   }
@@ -205,8 +207,10 @@ int certs_main(const Words& words) {
   }
   const std::string directory = arguments->value("--dir").value_or("certs");
   if (words[0] == "show") {
-    return arguments->words.empty() ? show(directory)
-                                    : wrong_usage("certs", "certs show takes no arguments");
+    if (arguments->words.empty()) {
+      return show(directory);
+    }
+    return wrong_usage("certs", "certs show takes no arguments");
   }
   const bool nodes = words[0] == "node";
   if (!nodes && words[0] != "client") {

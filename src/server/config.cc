@@ -48,10 +48,16 @@ class Parser {
   }
 
   Status statement() {
-    RETURN_IF_ERROR(text_[at_] == '[' ? section() : setting());
+    if (text_[at_] == '[') {
+      RETURN_IF_ERROR(section());
+    } else {
+      RETURN_IF_ERROR(setting());
+    }
     skip_blank(false);
-    return at_ == text_.size() || text_[at_] == '\n' ? Status::success()
-                                                     : wrong("unexpected text after the value");
+    if (at_ != text_.size() && text_[at_] != '\n') {
+      return wrong("unexpected text after the value");
+    }
+    return Status::success();
   }
 
   // Skips input after a syntax error, so that parsing can continue. Normally this skips the rest of
@@ -121,13 +127,21 @@ class Parser {
     setting.origin = origin();
     const std::string name = bare();
     skip_blank(false);
-    name_ = name.empty() || section_.empty() ? name : section_ + "." + name;
+    if (name.empty() || section_.empty()) {
+      name_ = name;
+    } else {
+      name_ = section_ + "." + name;
+    }
     if (name.empty() || !consume('=')) {
       return wrong("expected 'name = value' or '[section]'");
     }
     setting.name = name_;
     skip_blank(false);
-    RETURN_IF_ERROR(consume('[') ? list(setting) : value(setting));
+    if (consume('[')) {
+      RETURN_IF_ERROR(list(setting));
+    } else {
+      RETURN_IF_ERROR(value(setting));
+    }
     const auto other = std::find_if(out_.settings.begin(), out_.settings.end(),
                                     [this](const Setting& each) { return each.name == name_; });
     if (other != out_.settings.end()) {
@@ -222,7 +236,11 @@ std::string spelled(std::string_view name, char separator, bool upper) {
   std::string text;
   for (const char c : name) {
     const char plain = c == '.' || c == '_' ? separator : c;
-    text += upper && plain >= 'a' && plain <= 'z' ? static_cast<char>(plain - 'a' + 'A') : plain;
+    if (upper && plain >= 'a' && plain <= 'z') {
+      text += static_cast<char>(plain - 'a' + 'A');
+    } else {
+      text += plain;
+    }
   }
   return text;
 }
@@ -236,21 +254,32 @@ std::vector<std::string> split(std::string_view text) {
       comma = text.find(',', comma + 1);
     }
     parts.emplace_back(text.substr(0, comma));
-    text = comma == std::string_view::npos ? std::string_view() : text.substr(comma + 1);
+    if (comma == std::string_view::npos) {
+      text = std::string_view();
+    } else {
+      text = text.substr(comma + 1);
+    }
   }
   return parts;
 }
 
 Setting from_text(const ConfigKey& key, std::string_view text, std::string origin) {
   Setting setting{std::string(key.name), {}, key.list, std::move(origin)};
-  setting.values = key.list ? split(text) : std::vector<std::string>{std::string(text)};
+  if (key.list) {
+    setting.values = split(text);
+  } else {
+    setting.values = std::vector<std::string>{std::string(text)};
+  }
   return setting;
 }
 
 class Collector {
  public:
   void problem(const std::string& origin, const std::string& text) {
-    problems_ += (problems_.empty() ? "" : "\n") + origin + ": " + text;
+    if (!problems_.empty()) {
+      problems_ += "\n";
+    }
+    problems_ += origin + ": " + text;
   }
 
   void add(Setting setting) {
@@ -292,7 +321,9 @@ class Collector {
       if (key == config_keys().end()) {
         unknown_flag(flag);
         // Skip the unknown flag's value, so that it is not reported as a second error.
-        i += !value && i + 1 < arguments.size() && !arguments[i + 1].starts_with("--") ? 1 : 0;
+        if (!value && i + 1 < arguments.size() && !arguments[i + 1].starts_with("--")) {
+          ++i;
+        }
         continue;
       }
       if (!value && i + 1 == arguments.size()) {
@@ -492,7 +523,9 @@ void find_tls_files(Config& config) {
     return;
   }
   const auto fill = [&config](std::string& file, const std::string& name) {
-    file = file.empty() ? config.tls_directory + "/" + name : file;
+    if (file.empty()) {
+      file = config.tls_directory + "/" + name;
+    }
   };
   const std::string node = "node-" + std::to_string(config.node);
   fill(config.tls_authority, "ca.pem");
@@ -523,7 +556,12 @@ void find_advertised(const std::string& host_name, Config& config, Collector& co
   };
   const bool is_named = own != config.cluster_nodes.end();
   const bool is_alone = config.cluster_nodes.empty() && config.cluster_join.empty();
-  const std::string host = is_named ? own->raft.host : is_alone ? host_name : "";
+  std::string host;
+  if (is_named) {
+    host = own->raft.host;
+  } else if (is_alone) {
+    host = host_name;
+  }
   const auto at = [&](const Address& listen) {
     return host.empty() ? std::nullopt : std::optional(Address{host, listen.port});
   };
@@ -557,12 +595,18 @@ std::string shown(const ConfigKey& key, const Setting& setting) {
   if (key.list) {
     std::string text;
     for (const std::string& value : setting.values) {
-      text += (text.empty() ? "" : ", ") + quoted(value);
+      if (!text.empty()) {
+        text += ", ";
+      }
+      text += quoted(value);
     }
     return "[" + text + "]";
   }
   const bool bare = key.type == "number" || key.type == "flag";
-  return bare ? setting.values[0] : quoted(setting.values[0]);
+  if (bare) {
+    return setting.values[0];
+  }
+  return quoted(setting.values[0]);
 }
 
 }  // namespace
@@ -667,7 +711,10 @@ std::string show_config(const ConfigSources& sources) {
   std::string_view section;
   for (const ConfigKey& key : config_keys()) {
     const size_t dot = key.name.find('.');
-    const std::string_view own = dot == std::string_view::npos ? "" : key.name.substr(0, dot);
+    std::string_view own = "";
+    if (dot != std::string_view::npos) {
+      own = key.name.substr(0, dot);
+    }
     if (own != section) {
       section = own;
       text.append("\n[").append(section).append("]\n");

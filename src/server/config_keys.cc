@@ -234,7 +234,13 @@ Status set_join(Config& config, const Values& values) {
 Status set_preset(Config& config, const Values& values) {
   const std::string& name = values[0];
   RETURN_IF_ERROR(one_of(name, {"development", "testing", "production", "continent", "global"}));
-  config.lease = Duration::millis(name == "global" ? 1'000 : name == "continent" ? 400 : 150);
+  if (name == "global") {
+    config.lease = Duration::millis(1'000);
+  } else if (name == "continent") {
+    config.lease = Duration::millis(400);
+  } else {
+    config.lease = Duration::millis(150);
+  }
   config.election_timeout_min = name == "production" ? Duration::millis(300) : config.lease;
   config.election_timeout_max = config.election_timeout_min * 2;
   return Status::success();

@@ -31,9 +31,10 @@ Status invalid(std::string text) { return Status(Code::kInvalidArgument, std::mo
 // allowed, because Kubernetes mounts secrets that way.
 Status check_private(const std::string& path) {
   struct stat about {};
-  return ::stat(path.c_str(), &about) == 0 && (about.st_mode & S_IRWXO) != 0
-             ? invalid(path + " has a password but is accessible to all users; run chmod o= on it")
-             : Status::success();
+  if (::stat(path.c_str(), &about) == 0 && (about.st_mode & S_IRWXO) != 0) {
+    return invalid(path + " has a password but is accessible to all users; run chmod o= on it");
+  }
+  return Status::success();
 }
 
 // The settings of one section, by their names without the section prefix.
@@ -57,15 +58,17 @@ Status read_keyspace_key(const std::string& key, const std::string& value,
                          Declarations::Keyspace& keyspace) {
   if (key == "eviction") {
     keyspace.settings.emplace_back(redis::kPolicySetting, value);
-    return std::ranges::count(kEvictionPolicies, value) != 0
-               ? Status::success()
-               : invalid("must be a policy such as noeviction or allkeys-lru");
+    if (std::ranges::count(kEvictionPolicies, value) == 0) {
+      return invalid("must be a policy such as noeviction or allkeys-lru");
+    }
+    return Status::success();
   }
   if (key == "notify_keyspace_events") {
     keyspace.settings.emplace_back(redis::kNotifySetting, value);
-    return value.find_first_not_of("Ag$lshzxetdnKE") == std::string::npos
-               ? Status::success()
-               : invalid("must contain only event flags from the set Ag$lshzxetdnKE");
+    if (value.find_first_not_of("Ag$lshzxetdnKE") != std::string::npos) {
+      return invalid("must contain only event flags from the set Ag$lshzxetdnKE");
+    }
+    return Status::success();
   }
   if (key == "bytes_max") {
     const Result<uint64_t> bytes = parse_size(value);
@@ -77,7 +80,10 @@ Status read_keyspace_key(const std::string& key, const std::string& value,
   std::erase(digits, '_');
   const bool is_number = key == "keys_max" ? read_whole(digits, keyspace.wishes.keys_max.emplace())
                                            : read_whole(digits, keyspace.partitions.emplace());
-  return is_number ? Status::success() : invalid("must be a whole number");
+  if (!is_number) {
+    return invalid("must be a whole number");
+  }
+  return Status::success();
 }
 
 Result<Declarations::Keyspace> read_keyspace(const std::string& name, const SectionKeys& keys) {
@@ -125,12 +131,17 @@ Result<Declarations::User> read_user(const std::string& name, const SectionKeys&
   if (password->empty() || !keys.contains("grants")) {
     return invalid(password->empty() ? "the password must not be empty" : "'grants' is missing");
   }
-  const std::vector<std::string> denied =
-      keys.contains("deny") ? keys.at("deny").values : std::vector<std::string>();
+  std::vector<std::string> denied;
+  if (keys.contains("deny")) {
+    denied = keys.at("deny").values;
+  }
   if (std::ranges::count(denied, "dangerous") != std::ssize(denied)) {
     return invalid("'deny' must be a list of categories; the only category is 'dangerous'");
   }
-  const std::string scope = keys.contains("keyspace") ? keys.at("keyspace").values[0] : "";
+  std::string scope;
+  if (keys.contains("keyspace")) {
+    scope = keys.at("keyspace").values[0];
+  }
   // Reject `keyspace = ""`, which probably comes from an unset variable in a template. With an
   // empty name, the user's grants would not be limited to any keyspace.
   if (keys.contains("keyspace") && (scope.empty() || kv::database_named(scope) != 0)) {
@@ -182,7 +193,10 @@ Result<Declarations> read_declarations(const Config& config) {
   const ParsedFile file = parse_config_file(*text, config.declarations);
   std::string problems;
   const auto add_problem = [&problems](const std::string& origin, const std::string& problem) {
-    problems += (problems.empty() ? "" : "\n") + origin + ": " + problem;
+    if (!problems.empty()) {
+      problems += "\n";
+    }
+    problems += origin + ": " + problem;
   };
   // The parser's message for an unquoted value repeats that value. Replace the message if the value
   // is a password, so that it is not printed.
@@ -202,9 +216,12 @@ Result<Declarations> read_declarations(const Config& config) {
   }
   std::set<std::string> seen;
   for (const Setting& section : file.sections) {
-    const Status status = seen.insert(section.name).second
-                              ? add_section(section.name, sections[section.name], config, all)
-                              : invalid("the section appears twice");
+    Status status;
+    if (seen.insert(section.name).second) {
+      status = add_section(section.name, sections[section.name], config, all);
+    } else {
+      status = invalid("the section appears twice");
+    }
     if (!status.ok()) {
       add_problem(section.origin, "[" + section.name + "]: " + status.message());
     } else if (const SectionKeys& keys = sections[section.name]; keys.contains("keyspace")) {
@@ -319,8 +336,12 @@ void Declarer::declare_user(const Declarations::User& wanted) {
 void Declarer::end_step(const Status& status) {
   is_running_ = false;
   const size_t keyspaces = all_.keyspaces.size();
-  const std::string section = step_ < keyspaces ? "keyspace." + all_.keyspaces[step_].name
-                                                : "user." + all_.users[step_ - keyspaces].name;
+  std::string section;
+  if (step_ < keyspaces) {
+    section = "keyspace." + all_.keyspaces[step_].name;
+  } else {
+    section = "user." + all_.users[step_ - keyspaces].name;
+  }
   if (status.code() == Code::kInvalidArgument) {
     ++refused_;
     parts_.log.error("declarations", {{"section", section}, {"refused", status.message()}});

@@ -95,7 +95,9 @@ Result<std::vector<node::Skip>> read_skip_files(env::Disk& disk) {
     }
   }
   // Other nodes rely on this node not to apply these commands, even after a power cut.
-  RETURN_IF_ERROR(skips.empty() ? Status::success() : disk.sync_directory(""));
+  if (!skips.empty()) {
+    RETURN_IF_ERROR(disk.sync_directory(""));
+  }
   return skips;
 }
 

@@ -49,11 +49,15 @@ std::string list_of_groups(const std::vector<GroupId>& groups) {
   constexpr size_t kListed = 8;
   std::string text;
   for (size_t at = 0; at < groups.size() && at < kListed; ++at) {
-    text += (at == 0 ? "" : ",") + std::to_string(groups[at].value());
+    if (at != 0) {
+      text += ",";
+    }
+    text += std::to_string(groups[at].value());
   }
-  return groups.size() <= kListed
-             ? text
-             : text + " and " + std::to_string(groups.size() - kListed) + " more";
+  if (groups.size() <= kListed) {
+    return text;
+  }
+  return text + " and " + std::to_string(groups.size() - kListed) + " more";
 }
 
 }  // namespace quorate::server

@@ -39,9 +39,11 @@ inline void find_must_run(http::ClusterStatus& status,
   std::map<std::pair<std::string, std::string>, NodeId> hosts;
   for (const http::NodeStatus& node : status.nodes) {
     is_ready[node.id] = node.ready && !badly_connected.contains(node.id);
-    host_of[node.id] = node.host.empty()
-                           ? node.id
-                           : hosts.try_emplace({node.zone, node.host}, node.id).first->second;
+    if (node.host.empty()) {
+      host_of[node.id] = node.id;
+    } else {
+      host_of[node.id] = hosts.try_emplace({node.zone, node.host}, node.id).first->second;
+    }
   }
   std::map<NodeId, size_t> needed_by;  // number of groups that need each host
   for (const http::GroupStatus& group : status.groups) {
@@ -49,7 +51,9 @@ inline void find_must_run(http::ClusterStatus& status,
     size_t ready = 0;
     for (const NodeId voter : group.voters) {
       ready_on[host_of[voter]] += is_ready[voter] ? 1 : 0;
-      ready += is_ready[voter] ? 1 : 0;
+      if (is_ready[voter]) {
+        ++ready;
+      }
     }
     for (const auto& [host, there] : ready_on) {
       needed_by[host] += 2 * (ready - there) <= group.voters.size() ? 1 : 0;

@@ -171,7 +171,11 @@ Status write_node_files(const NewCluster& cluster, size_t index) {
 std::string quoted_for_shell(std::string_view word) {
   std::string text = "'";
   for (const char c : word) {
-    text += c == '\'' ? std::string("'\\''") : std::string(1, c);
+    if (c == '\'') {
+      text += "'\\''";
+    } else {
+      text += c;
+    }
   }
   return text + "'";
 }
@@ -181,7 +185,10 @@ std::string quoted_for_shell(std::string_view word) {
 std::string client_variables(const NewCluster& cluster) {
   std::string nodes;
   for (size_t index = 0; index < cluster.machines.size(); ++index) {
-    nodes += (index == 0 ? "" : ",") + cluster.address(index, kInitHttpPort).text();
+    if (index != 0) {
+      nodes += ",";
+    }
+    nodes += cluster.address(index, kInitHttpPort).text();
   }
   std::error_code error;
   const std::filesystem::path directory = std::filesystem::absolute(cluster.directory, error);

@@ -46,8 +46,10 @@ std::string own_raft_address(const Config& config) {
 }
 
 bool has(const json::value& object, std::string_view name, const json::value& value) {
-  const json::value* const found =
-      object.is_object() ? object.get_object().if_contains(name) : nullptr;
+  const json::value* found = nullptr;
+  if (object.is_object()) {
+    found = object.get_object().if_contains(name);
+  }
   return found != nullptr && *found == value;
 }
 

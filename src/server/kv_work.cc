@@ -64,14 +64,18 @@ uint64_t copied_in(const kv::Run& run, const kv::State& state, Stamp now) {
       for (const redis::KeyUse& use : uses) {
         const uint64_t size = string_bytes(state.get_more({keyspace, use.key, false}, now));
         const uint64_t copied = estimate(words, size);
-        bytes += copied >= kLargeStringBytes ? copied : 0;
+        if (copied >= kLargeStringBytes) {
+          bytes += copied;
+        }
       }
     }
   }
   // A pipeline pauses once it has copied limits::kValueBytesMax bytes. Its remaining commands are
   // then submitted again, and get their own estimate.
-  return run.kind == kv::Run::Kind::kPipeline ? std::min<uint64_t>(bytes, limits::kValueBytesMax)
-                                              : bytes;
+  if (run.kind == kv::Run::Kind::kPipeline) {
+    return std::min<uint64_t>(bytes, limits::kValueBytesMax);
+  }
+  return bytes;
 }
 
 // ---- queries ------------------------------------------------------------------------------------
@@ -85,8 +89,9 @@ class Read {
   uint64_t operator()(const kv::GetMany& query) const {
     uint64_t bytes = 0;
     for (const std::string_view key : query.keys) {
-      bytes +=
-          query.with_values ? string_bytes(state_.get_more({query.keyspace, key, false}, now_)) : 0;
+      if (query.with_values) {
+        bytes += string_bytes(state_.get_more({query.keyspace, key, false}, now_));
+      }
     }
     return bytes;
   }
@@ -112,7 +117,10 @@ class Read {
   }
   uint64_t operator()(const kv::Run& query) const { return copied_in(query, state_, now_); }
   uint64_t operator()(const kv::Trail& query) const {
-    return query.after < state_.revision() ? std::min(byte_limit(query), state_.usage().bytes) : 0;
+    if (query.after >= state_.revision()) {
+      return 0;
+    }
+    return std::min(byte_limit(query), state_.usage().bytes);
   }
   template <class Other>
   uint64_t operator()(const Other&) const {
@@ -152,7 +160,10 @@ uint64_t copied_by(std::string_view command, const state::Hosted& machine, Stamp
     return 0;
   }
   const kv::Run* const run = kv::run_of(*decoded);
-  return run == nullptr ? 0 : copied_in(*run, *state, now);
+  if (run == nullptr) {
+    return 0;
+  }
+  return copied_in(*run, *state, now);
 }
 
 bool is_search(std::string_view query) {
@@ -170,7 +181,10 @@ bool may_read_much(std::string_view query) {
 uint64_t read_by(std::string_view query, const state::Hosted& machine, Stamp now) {
   const kv::State* const state = state::typed<kv::State>(&machine);
   const Result<kv::Query> decoded = kv::decode_query(query);
-  return state == nullptr || !decoded.ok() ? 0 : std::visit(Read(*state, now), *decoded);
+  if (state == nullptr || !decoded.ok()) {
+    return 0;
+  }
+  return std::visit(Read(*state, now), *decoded);
 }
 
 // ---- names --------------------------------------------------------------------------------------
@@ -189,7 +203,10 @@ std::optional<kv::Run> redis_run_in(const state::BatchCommand& command) {
     return std::nullopt;
   }
   const kv::Run* const run = kv::run_of(*decoded);
-  return run == nullptr ? std::nullopt : std::optional(*run);
+  if (run == nullptr) {
+    return std::nullopt;
+  }
+  return *run;
 }
 
 std::string name_of_run(const kv::Run& run) {
@@ -271,7 +288,9 @@ uint32_t flow_of_query(state::ServiceId service, std::string_view query) {
       Reader reader(run->commands);
       (void)reader.varint();  // the number of words
       const redis::Command* const command = redis::find_command(reader.bytes());
-      name = command == nullptr ? name : command->name;
+      if (command != nullptr) {
+        name = command->name;
+      }
     }
   }
   return static_cast<uint32_t>(hash64(name, static_cast<uint64_t>(service)));

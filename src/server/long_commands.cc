@@ -66,7 +66,11 @@ void LongCommands::add(GroupId group, const node::PausedCommand& paused,
     command.user = run->user;
   } else if (by_http != http_runs_->end()) {
     command.client = by_http->request.peer;
-    command.user = by_http->request.caller == nullptr ? "" : by_http->request.caller->name();
+    if (by_http->request.caller == nullptr) {
+      command.user = "";
+    } else {
+      command.user = by_http->request.caller->name();
+    }
   } else if (run.has_value() && clients != nullptr) {
     for (const std::shared_ptr<resp::Connection>& connection : clients->all()) {
       if (connection->session() == nullptr) {
@@ -93,8 +97,12 @@ std::vector<std::string> LongCommands::sentences() const {
     std::string text = "Node " + std::to_string(node_.id().value()) + " has been running '" +
                        command.name + "' in group " + std::to_string(group.value()) + " for " +
                        std::to_string((polled_at_ - command.since).millis()) + " ms";
-    text += command.client.empty() ? "" : ", for the client " + command.client;
-    text += command.user.empty() ? "" : " (user " + command.user + ")";
+    if (!command.client.empty()) {
+      text += ", for the client " + command.client;
+    }
+    if (!command.user.empty()) {
+      text += " (user " + command.user + ")";
+    }
     all.push_back(text + ".");
   }
   return all;

@@ -200,7 +200,9 @@ MemoryWatch::Usage MemoryWatch::measure(const std::vector<GroupId>& groups) cons
       if (const kv::State* const keys = state::typed<kv::State>(hosted)) {
         const kv::State::Memory memory = keys->memory();
         usage.used -= bytes - memory.used_bytes;
-        usage.evictable += replica.is_halted() ? 0 : memory.evictable_bytes;
+        if (!replica.is_halted()) {
+          usage.evictable += memory.evictable_bytes;
+        }
         usage.evicted_keys += memory.evicted_keys;
         usage.expired_keys += memory.expired_keys;
         bytes = memory.used_bytes;
@@ -268,7 +270,9 @@ void MemoryWatch::refuse_growth() {
   for (const NodeId peer : peers.all()) {
     const node::NodeReport::Memory other = peers.report_of(peer).memory;
     if (other.short_services != 0 && peers.is_alive(peer) && now_ >= peers_are_stale_until_) {
-      full = shortage.short_services == 0 ? peer : full;
+      if (shortage.short_services == 0) {
+        full = peer;
+      }
       shortage.short_services |= other.short_services;
       shortage.has_reserve = shortage.has_reserve && other.has_reserve;
     }
@@ -285,11 +289,11 @@ void MemoryWatch::refuse_growth() {
       names.append(names.empty() ? "" : ", ").append(service.name.one);
     }
   }
-  const std::string what =
-      refused.any()
-          ? "node " + std::to_string(full.value()) +
-                " is over its limit, so writes that need more memory are refused for: " + names
-          : "all writes are accepted again";
+  std::string what = "all writes are accepted again";
+  if (refused.any()) {
+    what = "node " + std::to_string(full.value()) +
+           " is over its limit, so writes that need more memory are refused for: " + names;
+  }
   parts_.log.warning("memory",
                      {{"state_bytes", usage_.used}, {"limit", bytes_max_}, {"what", what}});
 }
@@ -310,7 +314,9 @@ void MemoryWatch::return_freed() {
       (has_become_idle || peak_ - usage_.allocated >= kReturnedBytesMin)) {
     sweep_.emplace();
     peak_ = usage_.allocated;
-    logged_at_sweep_ = has_become_idle ? logged : logged_at_sweep_;
+    if (has_become_idle) {
+      logged_at_sweep_ = logged;
+    }
   }
   if (sweep_.has_value() && !sweep_->step()) {
     sweep_.reset();

@@ -77,8 +77,10 @@ class Supervisor {
     for (uint32_t process = 0; process < children_.size(); ++process) {
       if (const Config config = config_of_process(machine_, process);
           exists(removal_mark(config))) {
-        const std::string advice =
-            process == 0 ? "" : "; to run it as a new node, delete " + config.data + " and restart";
+        std::string advice;
+        if (process != 0) {
+          advice = "; to run it as a new node, delete " + config.data + " and restart";
+        }
         log_.info(
             "process",
             {{"node", config.node},
@@ -286,7 +288,9 @@ std::string join_metrics(const std::vector<MetricsOfNode>& all) {
       if (line.starts_with("# HELP ")) {
         family = &families[line];
       } else if (family != nullptr && line.starts_with("# TYPE ")) {
-        *family += family->empty() ? line + "\n" : "";
+        if (family->empty()) {
+          *family += line + "\n";
+        }
       } else if (const size_t end = line.find_first_of("{ ");
                  family != nullptr && end != line.npos) {
         *family += (line[end] == '{' ? line.insert(end + 1, label + ",")

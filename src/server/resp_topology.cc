@@ -105,7 +105,11 @@ resp::SlotsView RespTopology::slots_of(const meta::Group& group) const {
   slots.first = static_cast<uint16_t>(group.slot_begin);
   slots.last = static_cast<uint16_t>(group.slot_end - 1);
   const node::Group* const here = std::as_const(node_).group(group.id);
-  slots.leader = here == nullptr ? group.reported.leader : here->raft().leader();
+  if (here == nullptr) {
+    slots.leader = group.reported.leader;
+  } else {
+    slots.leader = here->raft().leader();
+  }
   for (const NodeId replica : group.wanted) {
     if (replica != slots.leader) {
       slots.others.push_back(replica);

@@ -68,7 +68,10 @@ token and the data directory, and warns of settings that are unsafe. Examples:
 std::string keys_help() {
   std::string text;
   for (const ConfigKey& key : config_keys()) {
-    const std::string fallback = key.fallback.empty() ? "" : " [" + std::string(key.fallback) + "]";
+    std::string fallback;
+    if (!key.fallback.empty()) {
+      fallback = " [" + std::string(key.fallback) + "]";
+    }
     text += cli::explained("  " + flag_of(key.name), std::string(key.help) + fallback, 28);
   }
   return text;
@@ -96,7 +99,10 @@ class PidFile {
     RETURN_IF_ERROR(file);
     written_ = true;
     RETURN_IF_ERROR(cli::write_file(file->get(), std::to_string(getpid()) + "\n", path_));
-    return std::fflush(file->get()) == 0 ? Status::success() : cli::write_error(path_);
+    if (std::fflush(file->get()) != 0) {
+      return cli::write_error(path_);
+    }
+    return Status::success();
   }
   ~PidFile() {
     if (written_) {
@@ -272,7 +278,10 @@ Result<ConfigSources> read_sources(Words words) {
   ConfigSources sources;
   sources.environment = [](const std::string& name) -> std::optional<std::string> {
     const char* value = std::getenv(name.c_str());
-    return value == nullptr ? std::nullopt : std::optional<std::string>(value);
+    if (value == nullptr) {
+      return std::nullopt;
+    }
+    return value;
   };
   for (char** variable = environ; *variable != nullptr; ++variable) {
     const std::string_view whole(*variable);
@@ -327,7 +336,10 @@ int server_main(const Words& words) {
   // Only the owner may access new files, because the log and the snapshots contain all stored data.
   ::umask(S_IRWXG | S_IRWXO);
   const std::vector<std::string> doubts = doubts_of(*config, *sources);
-  return config->processes > 1 ? run_processes(*config, doubts) : run(*config, doubts);
+  if (config->processes > 1) {
+    return run_processes(*config, doubts);
+  }
+  return run(*config, doubts);
 }
 
 int config_main(const Words& words) {

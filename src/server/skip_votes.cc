@@ -105,7 +105,10 @@ SkipVotes::Vote SkipVotes::decode_vote(const Status& status, std::string_view re
   const Vote vote{static_cast<Vote::Kind>(reader.u8()), std::string(reader.rest())};
   const bool is_valid = is_vote && reader.ok() && vote.kind <= Vote::Kind::kHasSkipped &&
                         (vote.kind == Vote::Kind::kRefuses || vote.why.empty());
-  return is_valid ? vote : Vote{.why = "runs a release that cannot vote on a skip"};
+  if (is_valid) {
+    return vote;
+  }
+  return Vote{.why = "runs a release that cannot vote on a skip"};
 }
 
 }  // namespace quorate::server

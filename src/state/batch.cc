@@ -63,7 +63,10 @@ CommandKey CommandKey::in_epoch(uint64_t epoch) const {
 }
 
 uint8_t BatchWriter::level() const {
-  return empty() ? 0 : static_cast<uint8_t>(static_cast<uint8_t>(payload_.front()) - kLevelOffset);
+  if (empty()) {
+    return 0;
+  }
+  return static_cast<uint8_t>(static_cast<uint8_t>(payload_.front()) - kLevelOffset);
 }
 
 void BatchWriter::add(const BatchCommand& command) {
@@ -155,7 +158,10 @@ std::string begin_stand_in(const BatchCommand& original) {
 }
 
 std::string_view without_stand_in(std::string_view body) {
-  return is_stand_in(body) ? body.substr(kStandInBytes) : body;
+  if (is_stand_in(body)) {
+    return body.substr(kStandInBytes);
+  }
+  return body;
 }
 
 }  // namespace quorate::state

@@ -24,11 +24,16 @@ struct CommandId {
     const char* const end = at + text.size();
     const auto next = [&](auto number) {
       at = std::from_chars(at, end, number).ptr;
-      at += at == end ? 0 : 1;
+      if (at != end) {
+        ++at;
+      }
       return number;
     };
     const CommandId id{GroupId(next(uint32_t{0})), Index(next(uint64_t{0})), next(uint32_t{0})};
-    return id.text() == text && !id.index.none() ? std::optional(id) : std::nullopt;
+    if (id.text() != text || id.index.none()) {
+      return std::nullopt;
+    }
+    return id;
   }
   // Returns "GROUP-INDEX-POSITION".
   [[nodiscard]] std::string text() const {

@@ -44,7 +44,9 @@ bool read_digits(std::string_view& text, Digits& digits) {
       point_seen = true;
     } else {
       digits.text[digits.count++] = text[at];
-      digits.before_point += point_seen ? 0 : 1;
+      if (!point_seen) {
+        ++digits.before_point;
+      }
     }
   }
   text.remove_prefix(at);
@@ -71,7 +73,13 @@ bool read_exponent(std::string_view text, char letter, int& exponent) {
 
 int digit_of(char c) {
   const char lower = static_cast<char>(c | 0x20);
-  return is_digit(c) ? c - '0' : lower >= 'a' && lower <= 'f' ? lower - 'a' + 10 : -1;
+  if (is_digit(c)) {
+    return c - '0';
+  }
+  if (lower >= 'a' && lower <= 'f') {
+    return lower - 'a' + 10;
+  }
+  return -1;
 }
 
 // Parses a hexadecimal number without its "0x", such as "1F", "1.8p3" or ".8", into units of
@@ -88,7 +96,9 @@ bool read_hex(std::string_view text, Wide& units) {
       continue;
     }
     units = units * 16 + static_cast<Wide>(digit_of(text[at]));
-    exponent -= point_seen ? 4 : 0;
+    if (point_seen) {
+      exponent -= 4;
+    }
     any = true;
     if (units > kBitsMax) {
       return false;
@@ -159,7 +169,9 @@ std::string Decimal::text() const {
     }
     reversed += c;
   }
-  reversed += is_negative ? "-" : "";
+  if (is_negative) {
+    reversed += "-";
+  }
   std::reverse(reversed.begin(), reversed.end());
   return reversed;
 }
@@ -186,7 +198,10 @@ bool parse_whole(std::string_view text, int64_t& value) {
   // Reject "-0" and leading zeros, as Redis does.
   const bool is_negative = text.front() == '-';
   const std::string_view digits = text.substr(is_negative ? 1 : 0);
-  return digits == "0" ? !is_negative : digits.front() != '0';
+  if (digits == "0") {
+    return !is_negative;
+  }
+  return digits.front() != '0';
 }
 
 Result<int64_t> add_whole(std::string_view text, int64_t delta, std::string_view error) {

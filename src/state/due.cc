@@ -39,7 +39,11 @@ void Due::remove(Stamp at, std::string_view item) {
   set_key(at, item, key_);
   entries_.free(order_.erase(key_));
   if (at == next_) {
-    next_ = empty() ? Stamp::never() : stamp_of(entries_.key(order_.first().ref()));
+    if (empty()) {
+      next_ = Stamp::never();
+    } else {
+      next_ = stamp_of(entries_.key(order_.first().ref()));
+    }
   }
 }
 
@@ -59,7 +63,11 @@ std::string_view Due::first_item() const {
 void Due::remove_first() {
   ASSERT(!empty());
   entries_.free(order_.erase(entries_.key(order_.first().ref())));
-  next_ = empty() ? Stamp::never() : stamp_of(entries_.key(order_.first().ref()));
+  if (empty()) {
+    next_ = Stamp::never();
+  } else {
+    next_ = stamp_of(entries_.key(order_.first().ref()));
+  }
 }
 
 bool Due::contains(Stamp at, std::string_view item) const {

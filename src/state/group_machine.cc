@@ -108,7 +108,10 @@ Hosted* GroupMachine::own(ServiceId service) {
     machines_[number] = registry_.make(service);
     machines_end_ = std::max(machines_end_, number + 1);
   }
-  return number < kServicesMax ? machines_[number].get() : nullptr;
+  if (number >= kServicesMax) {
+    return nullptr;
+  }
+  return machines_[number].get();
 }
 
 // Parses the payload ahead of the current command and prefetches the memory of the next commands,
@@ -161,9 +164,10 @@ uint64_t GroupMachine::prefetch(int step, std::string_view payload, uint64_t hin
     case 2: machine->prefetch_self(step - 1); return 0;
     case 3:
       machine->prefetch_self(2);
-      return BatchReader(payload).next(command) && command.service == last_
-                 ? machine->prefetch(command.body)
-                 : 0;
+      if (BatchReader(payload).next(command) && command.service == last_) {
+        return machine->prefetch(command.body);
+      }
+      return 0;
     default:
       if (hint != 0) {
         machine->prefetch_more(hint);
@@ -326,9 +330,11 @@ Status GroupMachine::apply_in_service(const BatchCommand& command, const ApplyCo
   if (running_.is_known) {
     return Status::success();
   }
-  return is_known_ ? Status(Code::kInvalidArgument, "cannot decode the command")
-                   : Status(Code::kCorrupted, "this release does not know one of its commands: " +
-                                                  running_.machine->why_unknown(running_.body));
+  if (is_known_) {
+    return Status(Code::kInvalidArgument, "cannot decode the command");
+  }
+  return Status(Code::kCorrupted, "this release does not know one of its commands: " +
+                                      running_.machine->why_unknown(running_.body));
 }
 
 void GroupMachine::Running::run(Yielder* yielder) {
@@ -338,8 +344,10 @@ void GroupMachine::Running::run(Yielder* yielder) {
 
 Effort GroupMachine::effort_of(ServiceId service, std::string_view command) const {
   const Hosted* const machine = this->service(service);
-  return machine == nullptr ? Effort::kShort
-                            : machine->effort_of(without_stand_in(without_routing(command)));
+  if (machine == nullptr) {
+    return Effort::kShort;
+  }
+  return machine->effort_of(without_stand_in(without_routing(command)));
 }
 
 void GroupMachine::speculate(BatchCommand command, const ApplyContext& stamped,
@@ -414,7 +422,10 @@ const Hosted* GroupMachine::service(ServiceId service) const {
   if (number < kServicesMax && machines_[number] != nullptr) {
     return machines_[number].get();
   }
-  return serves(service) ? &registry_.empty(service) : nullptr;
+  if (!serves(service)) {
+    return nullptr;
+  }
+  return &registry_.empty(service);
 }
 
 Stamp GroupMachine::next_due() const {
@@ -486,7 +497,9 @@ bool GroupMachine::has_subject(ServiceId service, std::string_view subject) cons
 uint64_t GroupMachine::wake_count() const {
   uint64_t wake_count = 0;
   for (const auto& machine : hosted()) {
-    wake_count += machine == nullptr ? 0 : machine->wake_count();
+    if (machine != nullptr) {
+      wake_count += machine->wake_count();
+    }
   }
   return wake_count;
 }
@@ -547,9 +560,12 @@ Status GroupMachine::restore_header(std::string_view& piece) {
   }
   std::string& pending = restore_.pending;
   const uint8_t tag = static_cast<uint8_t>(pending.empty() ? piece.front() : pending.front());
-  const size_t whole = !restore_.magic_seen ? kMagic.size() + sizeof(level_)
-                       : tag == kEndMark    ? kEndBytes
-                                            : kFrameHeaderBytes;
+  size_t whole = kFrameHeaderBytes;
+  if (!restore_.magic_seen) {
+    whole = kMagic.size() + sizeof(level_);
+  } else if (tag == kEndMark) {
+    whole = kEndBytes;
+  }
   const size_t taken = std::min(whole - pending.size(), piece.size());
   pending.append(piece.substr(0, taken));
   piece.remove_prefix(taken);
@@ -611,7 +627,10 @@ Status GroupMachine::restore_end() {
   if (!restore_.ended) {
     return restore_fail("the snapshot of a group is truncated");
   }
-  Status status = MUTANT(forgotten_dedup_in_snapshot) ? Status::success() : sessions_.restore_end();
+  Status status;
+  if (!MUTANT(forgotten_dedup_in_snapshot)) {
+    status = sessions_.restore_end();
+  }
   for (size_t number = 1; number < kServicesMax; ++number) {
     // A service that has no frame in the snapshot, because it was empty or did not exist yet, stays
     // empty.
@@ -674,8 +693,10 @@ Status GroupMachine::load_staged(const RestoreStep& step) {
   if (!is_new) {
     const bool is_repeat =
         step.offset <= staged.bytes && step.bytes.size() <= staged.bytes - step.offset;
-    return is_repeat ? Status::success()
-                     : Status(Code::kInvalidArgument, "a piece of the image is out of order");
+    if (!is_repeat) {
+      return Status(Code::kInvalidArgument, "a piece of the image is out of order");
+    }
+    return Status::success();
   }
   RETURN_IF_ERROR(staged.machine->restore_piece(step.bytes));
   staged.bytes += step.bytes.size();
@@ -686,7 +707,10 @@ Status GroupMachine::load_staged(const RestoreStep& step) {
     return Status(Code::kPreconditionFailed, too_new(staged.machine->level_, level_));
   }
   staged.is_complete = step.is_last;
-  return step.is_last ? staged.machine->restore_end() : Status::success();
+  if (!step.is_last) {
+    return Status::success();
+  }
+  return staged.machine->restore_end();
 }
 
 void GroupMachine::commit_staged(Stamp at) {
@@ -711,7 +735,10 @@ void GroupMachine::commit_staged(Stamp at) {
 }
 
 size_t GroupMachine::staged_bytes() const {
-  return is_staging() ? staged_->machine->memory_bytes() : 0;
+  if (!is_staging()) {
+    return 0;
+  }
+  return staged_->machine->memory_bytes();
 }
 
 // ---- the whole state ----------------------------------------------------------------------------
@@ -720,7 +747,9 @@ uint64_t GroupMachine::digest() const {
   uint64_t digest = mix64(sessions_.digest());
   for (size_t number = 1; number < kServicesMax; ++number) {
     const uint64_t part = machines_[number] == nullptr ? 0 : machines_[number]->digest();
-    digest += part == 0 ? 0 : mix64(part ^ mix64(number));  // an empty service adds nothing
+    if (part != 0) {  // an empty service adds nothing
+      digest += mix64(part ^ mix64(number));
+    }
   }
   return digest;
 }
@@ -755,7 +784,9 @@ void GroupMachine::compact() {
 size_t GroupMachine::memory_bytes() const {
   size_t bytes = sizeof(*this) + sessions_.memory_bytes() + staged_bytes();
   for (const auto& machine : machines_) {
-    bytes += machine == nullptr ? 0 : machine->memory_bytes();
+    if (machine != nullptr) {
+      bytes += machine->memory_bytes();
+    }
   }
   return bytes;
 }

@@ -174,7 +174,10 @@ class GroupMachine {
   // Returns the steps that an entry has used, if it is the last one that was applied here. The
   // simulator checks that all replicas count the same.
   [[nodiscard]] std::optional<uint64_t> steps_of(Index entry) const {
-    return last_entry_ == entry ? std::optional(last_entry_steps_) : std::nullopt;
+    if (last_entry_ != entry) {
+      return std::nullopt;
+    }
+    return last_entry_steps_;
   }
 
  private:

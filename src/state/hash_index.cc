@@ -48,7 +48,10 @@ void HashIndex::Buckets::shrink(size_t count) {
 size_t HashIndex::address(uint64_t hash) const {
   const size_t mask = std::bit_ceil(bucket_count_) - 1;
   const size_t number = hash & mask;
-  return number < bucket_count_ ? number : number & (mask >> 1);
+  if (number < bucket_count_) {
+    return number;
+  }
+  return number & (mask >> 1);
 }
 
 // Returns a bit mask of the slots with this tag, which is the top byte of an entry's hash. Tag 0 is

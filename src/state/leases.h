@@ -48,9 +48,10 @@ class Leases {
     using is_transparent = void;
     template <class Left, class Right>
     bool operator()(const Left& left, const Right& right) const {
-      return left.first != right.first
-                 ? left.first < right.first
-                 : std::string_view(left.second) < std::string_view(right.second);
+      if (left.first != right.first) {
+        return left.first < right.first;
+      }
+      return std::string_view(left.second) < std::string_view(right.second);
     }
   };
   static constexpr size_t kForgetFrom = 1'024;

@@ -65,14 +65,17 @@ bool OrderedIndex::is_open(const Fences& fences) {
 
 // The keys are sorted, so the common prefix of the first and the last is shared by all.
 size_t OrderedIndex::common_prefix_of(const Node& node) const {
-  return node.count == 0
-             ? 0
-             : common_prefix(entries_.key(node.refs[0]), entries_.key(node.refs[node.count - 1]));
+  if (node.count == 0) {
+    return 0;
+  }
+  return common_prefix(entries_.key(node.refs[0]), entries_.key(node.refs[node.count - 1]));
 }
 
 size_t OrderedIndex::prefix_of(const Node& node, const Fences& fences) const {
-  return is_open(fences) ? common_prefix_of(node)
-                         : common_prefix(entries_.key(fences.low), entries_.key(fences.high));
+  if (is_open(fences)) {
+    return common_prefix_of(node);
+  }
+  return common_prefix(entries_.key(fences.low), entries_.key(fences.high));
 }
 
 void OrderedIndex::fence(Node& node, const Fences& fences) {
@@ -519,9 +522,10 @@ OrderedIndex::Cursor OrderedIndex::before(std::string_view key) const {
 }
 
 uint32_t OrderedIndex::size_of(const Node& node) {
-  return node.is_leaf
-             ? node.count
-             : std::accumulate(inner(&node)->sizes, inner(&node)->sizes + node.count + 1, 0u);
+  if (node.is_leaf) {
+    return node.count;
+  }
+  return std::accumulate(inner(&node)->sizes, inner(&node)->sizes + node.count + 1, 0u);
 }
 
 size_t OrderedIndex::rank(std::string_view key) const {
@@ -533,7 +537,10 @@ size_t OrderedIndex::rank(std::string_view key) const {
     rank = std::accumulate(parent.sizes, parent.sizes + child, rank);
     node = parent.children[child];
   }
-  return node == nullptr ? 0 : rank + lower_bound(*node, key).at;
+  if (node == nullptr) {
+    return 0;
+  }
+  return rank + lower_bound(*node, key).at;
 }
 
 OrderedIndex::Cursor OrderedIndex::at_rank(size_t rank) const {

@@ -31,8 +31,10 @@ Status decode_status(Reader& reader) {
   const uint8_t first = reader.u8();
   if (first == kOkWithWords) {
     reader.bytes();
-    return reader.ok() ? Status::success()
-                       : Status(Code::kCorrupted, "the encoded response is truncated");
+    if (!reader.ok()) {
+      return Status(Code::kCorrupted, "the encoded response is truncated");
+    }
+    return Status::success();
   }
   if (first == static_cast<uint8_t>(Code::kOk) && reader.ok()) {
     return Status::success();
@@ -47,7 +49,11 @@ Status decode_status(Reader& reader) {
   }
   const auto reason = static_cast<Reason>(number);
   if (message.empty()) {
-    message = has_reason ? row_of(reason).message : row_of(*code).meaning;
+    if (has_reason) {
+      message = row_of(reason).message;
+    } else {
+      message = row_of(*code).meaning;
+    }
   }
   return Status(*code, std::string(message), reason);
 }
@@ -62,12 +68,18 @@ void encode_ok(std::string_view words, std::string& out) {
 
 std::string_view words_of(std::string_view answer) {
   Reader reader(answer);
-  return reader.u8() == kOkWithWords ? reader.bytes() : std::string_view();
+  if (reader.u8() != kOkWithWords) {
+    return {};
+  }
+  return reader.bytes();
 }
 
 Code code_of(std::string_view answer) {
   const auto first = static_cast<uint8_t>(answer.empty() ? '\0' : answer.front());
-  return first == kOkWithWords ? Code::kOk : static_cast<Code>(first & ~kWithReason);
+  if (first == kOkWithWords) {
+    return Code::kOk;
+  }
+  return static_cast<Code>(first & ~kWithReason);
 }
 
 std::string_view without_words(std::string_view answer, std::string& room) {

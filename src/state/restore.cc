@@ -27,7 +27,10 @@ std::optional<RestoreStep> decode_restore_step(std::string_view command) {
                          reader.boolean(),
                          reader.rest()};
   const bool is_known = step.kind >= Kind::kBegin && step.kind <= Kind::kCancel;
-  return reader.ok() && is_known ? std::optional(step) : std::nullopt;
+  if (reader.ok() && is_known) {
+    return step;
+  }
+  return std::nullopt;
 }
 
 }  // namespace quorate::state

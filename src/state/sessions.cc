@@ -205,9 +205,10 @@ Sessions::Verdict Sessions::admit_key(const BatchCommand& command, const ApplyCo
   const auto kept = table_.find(keyed_key(command.key));
   if (!kept.has_value()) {
     const Duration age = age_of(command.key);
-    return age == Duration() || !may_have_forgotten(context.measured() - age, context.measured())
-               ? Verdict{}
-               : Verdict{Gate::kRefuse, Status(Reason::kForgotten)};
+    if (age == Duration() || !may_have_forgotten(context.measured() - age, context.measured())) {
+      return Verdict{};
+    }
+    return Verdict{Gate::kRefuse, Status(Reason::kForgotten)};
   }
   Reader reader(*kept);
   reader.stamp();

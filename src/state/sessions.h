@@ -162,7 +162,10 @@ class Sessions : private Table::RestoreObserver {
   // exclude the clock jumps at leader changes, so the sum of the jumps is added here.
   [[nodiscard]] Stamp next_due() const {
     const Stamp next = first_due();
-    return next == Stamp::never() ? next : next + leapt_;
+    if (next == Stamp::never()) {
+      return next;
+    }
+    return next + leapt_;
   }
   [[nodiscard]] std::string due_command(Stamp now) const;
 

@@ -49,8 +49,10 @@ size_t Slab::bytes_of(uint16_t size_class) {
 
 size_t Slab::capacity(size_t bytes) {
   const uint16_t size_class = class_of(bytes);
-  return size_class == kLargeClass ? (bytes + kLargeRounding - 1) / kLargeRounding * kLargeRounding
-                                   : bytes_of(size_class);
+  if (size_class == kLargeClass) {
+    return (bytes + kLargeRounding - 1) / kLargeRounding * kLargeRounding;
+  }
+  return bytes_of(size_class);
 }
 
 char* Slab::large_at(const char* slot) {

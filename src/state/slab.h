@@ -94,7 +94,10 @@ class Slab {
   [[nodiscard]] char* at(Ref ref) {
     const Chunk& chunk = chunks_[ref >> kBlockBits];
     char* const slot = chunk.at(ref & kBlockMask);
-    return chunk.size_class == kLargeClass ? large_at(slot) : slot;
+    if (chunk.size_class == kLargeClass) {
+      return large_at(slot);
+    }
+    return slot;
   }
   [[nodiscard]] const char* at(Ref ref) const { return const_cast<Slab*>(this)->at(ref); }
   // Prefetches the first three cache lines of a block, which cover most small blocks completely.

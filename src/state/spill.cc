@@ -29,7 +29,10 @@ constexpr uint64_t rounded_up(uint64_t value, uint64_t unit) {
 // Returns the number of bytes that the string has allocated on the heap. A short string is stored
 // inline and allocates none.
 size_t heap_bytes(const std::string& bytes) {
-  return bytes.capacity() > std::string().capacity() ? bytes.capacity() : 0;
+  if (bytes.capacity() <= std::string().capacity()) {
+    return 0;
+  }
+  return bytes.capacity();
 }
 void free_bytes(std::string& bytes) { std::string().swap(bytes); }
 
@@ -84,7 +87,9 @@ void Spill::put(const Spilled& item, std::string_view bytes, When when) {
   // Items of a snapshot arrive in any order, so the item's block may already be in a file.
   const bool is_in_file = block.where == Where::kFile && area_->write_now(item.address, bytes);
   if (is_in_file) {
-    window_number_ = window_number_ == number ? UINT64_MAX : window_number_;
+    if (window_number_ == number) {
+      window_number_ = UINT64_MAX;
+    }
     charge_file(0, item.bytes);
   } else if (block.where == Where::kFile) {
     recall(number, block);
@@ -131,7 +136,9 @@ void Spill::end_restore(uint64_t end) {
 
 // Reads a whole block back into memory.
 void Spill::recall(uint64_t number, Block& block) {
-  window_number_ = window_number_ == number ? UINT64_MAX : window_number_;
+  if (window_number_ == number) {
+    window_number_ = UINT64_MAX;
+  }
   block.bytes.resize(block.end);
   block.begin = 0;
   if (!area_->read(address_of(number), block.bytes)) {
@@ -332,7 +339,10 @@ std::string_view Spill::read(const Spilled& item) const {
     return std::string_view(block.bytes).substr(offset_of(item) - block.begin, item.bytes);
   }
   std::string& bytes = read_.emplace_back();
-  return append(item, bytes) ? std::string_view(bytes) : std::string_view();
+  if (!append(item, bytes)) {
+    return {};
+  }
+  return std::string_view(bytes);
 }
 
 bool Spill::append(const Spilled& item, std::string& out) const {
@@ -385,8 +395,12 @@ void Spill::check_invariants() const {
     ASSERT(block.items > 0 || block.where == Where::kWriting || is_held_);
     ASSERT((block.where == Where::kFile) == block.bytes.empty());
     memory += heap_bytes(block.bytes);
-    file += block.where == Where::kFile ? block.living : 0;
-    in_memory += block.where == Where::kMemory ? 1 : 0;
+    if (block.where == Where::kFile) {
+      file += block.living;
+    }
+    if (block.where == Where::kMemory) {
+      ++in_memory;
+    }
     if (block.where != Where::kMemory) {
       ++files[file_of(number)];
     }

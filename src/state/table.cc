@@ -61,7 +61,11 @@ class Table::Source final : public SnapshotSource {
   void skip_new_keys(Cursor& live) const {
     while (live.valid() && !table_.freeze_->may_contain(live.key())) {
       const auto next_byte = static_cast<char>(live.key().front() + 1);
-      live = next_byte == 0 ? Cursor() : table_.at_or_after({&next_byte, 1});
+      if (next_byte == 0) {
+        live = Cursor();
+      } else {
+        live = table_.at_or_after({&next_byte, 1});
+      }
     }
   }
 
@@ -302,7 +306,10 @@ void Table::restore_begin(size_t header_bytes) {
 
 Status Table::restore_piece(std::string_view piece, RestoreObserver* observer) {
   if (restore_.ended) {
-    return piece.empty() ? Status::success() : restore_fail("a table has trailing bytes");
+    if (!piece.empty()) {
+      return restore_fail("a table has trailing bytes");
+    }
+    return Status::success();
   }
   restore_.observer = observer;
   restore_.pending.append(piece);
@@ -416,7 +423,9 @@ void Table::check_invariants() const {
   uint64_t bytes = 0;
   for (Cursor cursor = first(); cursor.valid(); cursor.next()) {
     ASSERT(locate(cursor.key()).found());
-    hashed += is_hashed(cursor.key()) ? 1 : 0;
+    if (is_hashed(cursor.key())) {
+      ++hashed;
+    }
     digest += digest_of(cursor.key(), cursor.record());
     bytes += cursor.key().size() + cursor.record().size();
   }

@@ -137,13 +137,19 @@ const std::string& Line::option(std::string_view name) const {
 }
 
 std::string Line::option(std::string_view name, std::string_view fallback) const {
-  return has(name) ? option(name) : std::string(fallback);
+  if (has(name)) {
+    return option(name);
+  }
+  return std::string(fallback);
 }
 
 uint64_t Line::option_number(std::string_view name) const { return parse_number(option(name)); }
 
 uint64_t Line::option_number(std::string_view name, uint64_t fallback) const {
-  return has(name) ? option_number(name) : fallback;
+  if (has(name)) {
+    return option_number(name);
+  }
+  return fallback;
 }
 
 Line parse_line(std::string_view raw, int number) {
@@ -359,8 +365,11 @@ Table common_lengths(const std::vector<std::string>& left, const std::vector<std
   Table table(left.size() + 1, std::vector<size_t>(right.size() + 1, 0));
   for (size_t i = left.size(); i-- > 0;) {
     for (size_t j = right.size(); j-- > 0;) {
-      table[i][j] = left[i] == right[j] ? table[i + 1][j + 1] + 1
-                                        : std::max(table[i + 1][j], table[i][j + 1]);
+      if (left[i] == right[j]) {
+        table[i][j] = table[i + 1][j + 1] + 1;
+      } else {
+        table[i][j] = std::max(table[i + 1][j], table[i][j + 1]);
+      }
     }
   }
   return table;

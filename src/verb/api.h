@@ -203,9 +203,10 @@ class Api : public ApiBase {
       }
     }
     Status* const refusal = std::get_if<Status>(&said);
-    return refusal != nullptr
-               ? std::move(*refusal)
-               : Status(Code::kCorrupted, "the response belongs to another operation");
+    if (refusal == nullptr) {
+      return Status(Code::kCorrupted, "the response belongs to another operation");
+    }
+    return std::move(*refusal);
   }
 
   template <class V>
@@ -459,9 +460,12 @@ Waiters::Wait Api<M>::wait_at(GroupId group, std::shared_ptr<Kept<V>> kept, Send
     }
     const bool is_empty = answer.ok() && V::is_empty(*answer);
     const bool has_failed = !answer.ok() && row_of(answer.status().code()).retry != Retry::kNo;
-    const Waiters::Outcome outcome = is_empty     ? Waiters::Outcome::kEmpty
-                                     : has_failed ? Waiters::Outcome::kFailed
-                                                  : Waiters::Outcome::kServed;
+    Waiters::Outcome outcome = Waiters::Outcome::kServed;
+    if (is_empty) {
+      outcome = Waiters::Outcome::kEmpty;
+    } else if (has_failed) {
+      outcome = Waiters::Outcome::kFailed;
+    }
     const Waiters::Next next = waiters().end_attempt(id, outcome, origin.index);
     if (next == Waiters::Next::kAnswer) {
       kept->done(answer, origin);

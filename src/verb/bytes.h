@@ -213,7 +213,9 @@ class RecordToBytes {
                                            const Rule& rule = kAnyValue) {
       if (rule.since > 0) {
         ++count;
-        used = value == T() ? used : count;
+        if (value != T()) {
+          used = count;
+        }
       }
     }
     size_t count = 0;
@@ -292,11 +294,17 @@ class FromBytes {
 
   [[nodiscard]] Status with_words(Status refusal) {
     const std::string_view words = words_.bytes();
-    return words.empty() ? std::move(refusal) : refusal.saying(std::string(words));
+    if (words.empty()) {
+      return refusal;
+    }
+    return refusal.saying(std::string(words));
   }
 
   [[nodiscard]] uint64_t value_within(uint64_t value, uint64_t max) {
-    return value > max ? reader_.fail() : value;
+    if (value > max) {
+      return reader_.fail();
+    }
+    return value;
   }
 
   template <class T>

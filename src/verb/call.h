@@ -46,7 +46,10 @@ struct CallOptions {
 
   // Returns the value for Query::user.
   [[nodiscard]] uint32_t user() const {
-    return caller == nullptr ? kept_user : user_hash_of(caller);
+    if (caller == nullptr) {
+      return kept_user;
+    }
+    return user_hash_of(caller);
   }
 };
 

@@ -133,12 +133,17 @@ Status refusal_of(std::string_view field, uint64_t value, const Rule& rule, Meas
   }
   const uint64_t max =
       measure == Measure::kMillis ? std::min<uint64_t>(rule.max, limits::kTtlMillisMax) : rule.max;
-  std::string range =
-      max == UINT64_MAX ? "at least " + shown_amount(rule.min, measure)
-      : rule.min == 0 && measure == Measure::kMillis
-          ? "at most " + shown_amount(max, measure)
-          : "from " + shown_amount(rule.min, measure) + " to " + shown_amount(max, measure);
-  range += rule.or_zero ? ", or 0" : "";
+  std::string range;
+  if (max == UINT64_MAX) {
+    range = "at least " + shown_amount(rule.min, measure);
+  } else if (rule.min == 0 && measure == Measure::kMillis) {
+    range = "at most " + shown_amount(max, measure);
+  } else {
+    range = "from " + shown_amount(rule.min, measure) + " to " + shown_amount(max, measure);
+  }
+  if (rule.or_zero) {
+    range += ", or 0";
+  }
   return Status(Code::kInvalidArgument, must + "be " + range);
 }
 

@@ -39,7 +39,10 @@ template <class T>
     return value.size();
   } else if constexpr (std::same_as<T, Duration>) {
     const bool is_sane = value >= Duration() && value <= Duration::millis(limits::kTtlMillisMax);
-    return is_sane ? static_cast<uint64_t>(value.millis()) : UINT64_MAX;
+    if (is_sane) {
+      return static_cast<uint64_t>(value.millis());
+    }
+    return UINT64_MAX;
   } else if constexpr (kIsId<T>) {
     return value.value();
   } else if constexpr (NumberValue<T>) {

@@ -16,8 +16,10 @@ constexpr Duration kEndStep = kFenceKept / 8;
 
 std::string shown(std::string_view lock) {
   constexpr size_t kShownBytes = 128;
-  return lock.size() <= kShownBytes ? std::string(lock)
-                                    : std::string(lock.substr(0, kShownBytes)) + "...";
+  if (lock.size() <= kShownBytes) {
+    return std::string(lock);
+  }
+  return std::string(lock.substr(0, kShownBytes)) + "...";
 }
 
 }  // namespace

@@ -175,7 +175,10 @@ ConstItems items_of(const void* address) {
   if constexpr (kIsVariant<T>) {
     return {alternative_of(container), 1};
   } else if constexpr (kIsOptional<T>) {
-    return container.has_value() ? ConstItems{const_value_of(*container), 1} : ConstItems{};
+    if (!container.has_value()) {
+      return ConstItems{};
+    }
+    return ConstItems{const_value_of(*container), 1};
   } else {
     return {{container.data(), &kConstTypeOf<typename T::value_type>}, container.size()};
   }
@@ -326,7 +329,10 @@ template <class T>
 void* add_item(void* address) {
   T& container = *static_cast<T*>(address);
   if constexpr (kIsOptional<T>) {
-    return container.has_value() ? &*container : &container.emplace();
+    if (container.has_value()) {
+      return &*container;
+    }
+    return &container.emplace();
   } else {
     return &container.emplace_back();
   }

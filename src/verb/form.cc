@@ -25,7 +25,10 @@ bool must_be_given(MutableValue value, const Rule& rule) {
 // std::optional, a value is created inside it first. So call this function only for fields that the
 // client has sent.
 MutableValue target_of(MutableValue value) {
-  return value.type->kind == ValueKind::kOptional ? value.add_item() : value;
+  if (value.type->kind == ValueKind::kOptional) {
+    return value.add_item();
+  }
+  return value;
 }
 
 void read_item(FieldSource& source, MutableValue item, const Rule& rule) {

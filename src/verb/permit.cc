@@ -19,10 +19,10 @@ Status permit_fence(const Caller* caller, const Fence& fence) {
     return Status::success();
   }
   const Caller::Place place{static_cast<uint8_t>(kFenceIssuer), fence.domain.value()};
-  return caller->may(rights::kWrite, place, fence.lock)
-             ? Status::success()
-             : Status(Code::kPermissionDenied,
-                      caller->name() + " may not use this lock as a fence");
+  if (!caller->may(rights::kWrite, place, fence.lock)) {
+    return Status(Code::kPermissionDenied, caller->name() + " may not use this lock as a fence");
+  }
+  return Status::success();
 }
 
 }  // namespace quorate::verb

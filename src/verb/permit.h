@@ -35,7 +35,9 @@ class ResourcesOf {
         visit_(scope_, value);
       }
     } else if constexpr (kIsId<T>) {
-      scope_ = rule.resource == Resource::kScope ? value.value() : scope_;
+      if (rule.resource == Resource::kScope) {
+        scope_ = value.value();
+      }
     } else if constexpr (kIsList<T>) {
       if (rule.resource == Resource::kName) {
         for (const auto& item : value) {

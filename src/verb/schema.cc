@@ -89,7 +89,9 @@ HttpRoute http_route_of(const ServiceName& service, const VerbInfo& verb) {
   const std::vector<FieldInfo> fields = fields_of(verb);
   const FieldInfo* const resource = resource_of(fields);
   std::string pattern = "/v1/" + std::string(service.many);
-  pattern += resource == nullptr ? "" : "/{" + std::string(resource->name) + "...}";
+  if (resource != nullptr) {
+    pattern += "/{" + std::string(resource->name) + "...}";
+  }
   return {"POST", pattern + "/" + std::string(verb.verb.name)};
 }
 

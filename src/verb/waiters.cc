@@ -107,7 +107,9 @@ void Waiters::begin(uint64_t client, std::vector<Wait> waits) {
     waiting->choice = choice;
     waits_.emplace(id, waiting);
     if (do_wait) {
-      more_ends_ += id == client ? 0 : 1;
+      if (id != client) {
+        ++more_ends_;
+      }
       ends_.emplace(waiting->wait.until, id);
       groups_[waiting->wait.group].lines[waiting->wait.subject].idle.insert(id);
     }
@@ -167,7 +169,9 @@ void Waiters::attempt(uint64_t id) {
   if (waiting->choice != nullptr) {
     waiting->choice->is_asked = true;
   }
-  failed_ -= std::exchange(waiting->has_failed, false) ? 1 : 0;
+  if (std::exchange(waiting->has_failed, false)) {
+    --failed_;
+  }
   waiting->again = Instant();
   waiting->wait.attempt(id);
 }
@@ -250,7 +254,9 @@ Waiters::Next Waiters::end_attempt(uint64_t id, Outcome outcome, Index index) {
 
 void Waiters::forget_end(uint64_t id, const Waiting& waiting) {
   const bool was_there = ends_.erase({waiting.wait.until, id}) != 0;
-  more_ends_ -= was_there && waiting.choice != nullptr && waiting.choice->client != id ? 1 : 0;
+  if (was_there && waiting.choice != nullptr && waiting.choice->client != id) {
+    --more_ends_;
+  }
 }
 
 // Removes the wait `id`. If its client waits in several groups, removes the waits in the other
@@ -266,7 +272,9 @@ void Waiters::end(uint64_t id) {
       }
     }
   }
-  failed_ -= std::exchange(waiting->has_failed, false) ? 1 : 0;
+  if (std::exchange(waiting->has_failed, false)) {
+    --failed_;
+  }
   groups_[waiting->wait.group].lines[waiting->wait.subject].idle.erase(id);
   forget_if_unused(waiting->wait.group, waiting->wait.subject);
 }
@@ -337,7 +345,9 @@ std::vector<std::string> Waiters::next_subjects(Group& group, size_t max) {
   std::vector<std::string> subjects;
   auto line = group.lines.lower_bound(group.next_subject);
   for (size_t left = std::min(max, group.lines.size()); left > 0; --left, ++line) {
-    line = line == group.lines.end() ? group.lines.begin() : line;
+    if (line == group.lines.end()) {
+      line = group.lines.begin();
+    }
     if (!line->second.idle.empty()) {
       subjects.push_back(line->first);
     }
@@ -478,7 +488,10 @@ Instant Waiters::next_poll() const {
     }
     next = std::min(next, next_question(group));
   }
-  return failed_ != 0 ? std::min(next, now_ + kAskPause) : next;
+  if (failed_ != 0) {
+    return std::min(next, now_ + kAskPause);
+  }
+  return next;
 }
 
 void Waiters::ask_soon(Group& group) {
@@ -519,9 +532,10 @@ void Waiters::ask_leader(GroupId id) {
                     } else {
                       ask_soon(groups_[id]);
                     }
-                    const std::vector<uint64_t> ready =
-                        status.ok() ? decode_ready_answer(answer, subjects->size())
-                                    : std::vector<uint64_t>();
+                    std::vector<uint64_t> ready;
+                    if (status.ok()) {
+                      ready = decode_ready_answer(answer, subjects->size());
+                    }
                     for (size_t at = 0; at < ready.size(); ++at) {
                       serve(id, (*subjects)[at], ready[at], origin.index);
                     }

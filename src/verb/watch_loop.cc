@@ -45,9 +45,10 @@ Status WatchLoop::admit() const {
   const auto in_use = [&] {
     return static_cast<size_t>(std::ranges::count_if(watches_, is_in_use));
   };
-  return watches_.size() < limits::kWatchesMax || in_use() < limits::kWatchesMax
-             ? Status::success()
-             : Status(Code::kResourceExhausted, "too many watches at this node");
+  if (watches_.size() >= limits::kWatchesMax && in_use() >= limits::kWatchesMax) {
+    return Status(Code::kResourceExhausted, "too many watches at this node");
+  }
+  return Status::success();
 }
 
 uint64_t WatchLoop::add(std::shared_ptr<Watch> watch) {
@@ -139,7 +140,10 @@ Instant WatchLoop::next_poll() const {
   if (!ready_.empty() || !changed_.empty()) {
     return now_;
   }
-  return planned_.empty() ? check_at_ : std::min(check_at_, planned_.begin()->first);
+  if (planned_.empty()) {
+    return check_at_;
+  }
+  return std::min(check_at_, planned_.begin()->first);
 }
 
 // ---- sending changes ----------------------------------------------------------------------------
@@ -219,7 +223,10 @@ void WatchLoop::take_turn(Watch& watch, size_t place) {
     if (!client.has_backlog()) {
       return resume_all(watch);
     }
-    return bytes_left_ == 0 ? resume(watch, place) : await_room(watch, place);
+    if (bytes_left_ == 0) {
+      return resume(watch, place);
+    }
+    return await_room(watch, place);
   }
   if (watch.phase_ == Watch::Phase::kOver) {
     return stop(watch.id_);
@@ -229,7 +236,10 @@ void WatchLoop::take_turn(Watch& watch, size_t place) {
     return;
   }
   if (!client.has_room()) {
-    return client.has_left() ? stop(watch.id_) : await_room(watch, place);
+    if (client.has_left()) {
+      return stop(watch.id_);
+    }
+    return await_room(watch, place);
   }
   resume_at(watch, place, watch.advance(place, here, now_));
   if (client.has_backlog()) {

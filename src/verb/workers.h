@@ -69,9 +69,10 @@ class RenewedLeases {
   [[nodiscard]] std::optional<Stamp> end_of(std::string_view subject, Duration lease,
                                             Stamp at) const {
     const auto found = silences_.find(subject);
-    return found != silences_.end() && found->second < lease
-               ? std::optional(at - found->second + lease)
-               : std::nullopt;
+    if (found == silences_.end() || found->second >= lease) {
+      return std::nullopt;
+    }
+    return at - found->second + lease;
   }
 
  private:
@@ -102,8 +103,13 @@ template <class Command, class RunDue, class LeaseOf>
     }
     last = at;
     const std::optional<Duration> lease = lease_of(item);
-    seen += lease.has_value() ? 0 : 1;
-    const Duration silence = lease.has_value() ? heard.silence_of(service, item) : Duration();
+    if (!lease.has_value()) {
+      ++seen;
+    }
+    Duration silence;
+    if (lease.has_value()) {
+      silence = heard.silence_of(service, item);
+    }
     if (lease.has_value() && silence < *lease) {
       command.heard.push_back({item, silence});
       pause = std::min(pause, *lease - silence);

@@ -57,8 +57,11 @@ std::string hex(std::string_view bytes) {
 class Row {
  public:
   Row(bool json, int depth, std::string_view what) : json_(json) {
-    out_ = json ? "{\"what\":\"" + std::string(what) + "\""
-                : std::string(static_cast<size_t>(depth) * 2, ' ') + std::string(what);
+    if (json) {
+      out_ = "{\"what\":\"" + std::string(what) + "\"";
+    } else {
+      out_ = std::string(static_cast<size_t>(depth) * 2, ' ') + std::string(what);
+    }
   }
   Row& number(std::string_view key, uint64_t value) { return raw(key, std::to_string(value)); }
   Row& signed_number(std::string_view key, int64_t value) {
@@ -69,15 +72,22 @@ class Row {
     return raw(key, json_ ? "\"" + std::string(value) + "\"" : std::string(value));
   }
   Row& damage(std::string_view sentence) {
-    out_ += json_ ? ",\"damage\":\"" + std::string(sentence) + "\""
-                  : "  DAMAGED: " + std::string(sentence);
+    if (json_) {
+      out_ += ",\"damage\":\"" + std::string(sentence) + "\"";
+    } else {
+      out_ += "  DAMAGED: " + std::string(sentence);
+    }
     return *this;
   }
   [[nodiscard]] std::string end() const { return out_ + (json_ ? "}\n" : "\n"); }
 
  private:
   Row& raw(std::string_view key, const std::string& value) {
-    out_ += json_ ? ",\"" + std::string(key) + "\":" + value : " " + std::string(key) + "=" + value;
+    if (json_) {
+      out_ += ",\"" + std::string(key) + "\":" + value;
+    } else {
+      out_ += " " + std::string(key) + "=" + value;
+    }
     return *this;
   }
   bool json_;

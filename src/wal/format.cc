@@ -254,7 +254,10 @@ size_t decode_item(std::string_view bytes, uint32_t seed, Item& item) {
   Reader body(bytes.substr(kItemPrefixBytes, size));
   read_item_body(body, item);
   // The checksum was correct, so a body that cannot be decoded comes from a newer version or a bug.
-  return body.done() ? kItemPrefixBytes + size : 0;
+  if (!body.done()) {
+    return 0;
+  }
+  return kItemPrefixBytes + size;
 }
 
 // A batch stores its directory (the list of its items) twice. Each item is read from whichever copy
@@ -280,7 +283,10 @@ constexpr size_t kReadBytes = 1024 * 1024;
 constexpr size_t kSectorBytes = 4096;
 
 std::string_view part(std::string_view bytes, uint64_t at, uint64_t size) {
-  return at >= bytes.size() ? std::string_view() : bytes.substr(at, size);
+  if (at >= bytes.size()) {
+    return {};
+  }
+  return bytes.substr(at, size);
 }
 
 bool matches(const std::optional<BatchHeader>& header, const SegmentBytes& segment, uint64_t log) {

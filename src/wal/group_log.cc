@@ -193,7 +193,10 @@ Term GroupLog::term_at(Index index) const {
   if (index == compacted_ || terms_.empty()) {
     return compacted_term_;
   }
-  return terms_.back().first <= index ? terms_.back().term : terms_[part_of(terms_, index)].term;
+  if (terms_.back().first <= index) {
+    return terms_.back().term;
+  }
+  return terms_[part_of(terms_, index)].term;
 }
 
 size_t GroupLog::run_of(Index index) const {
@@ -202,7 +205,10 @@ size_t GroupLog::run_of(Index index) const {
 }
 
 Index GroupLog::end_of(size_t run) const {
-  return run + 1 < runs_.size() ? runs_[run + 1].first.previous() : last_;
+  if (run + 1 < runs_.size()) {
+    return runs_[run + 1].first.previous();
+  }
+  return last_;
 }
 
 std::vector<Hole> GroupLog::holes() const {

@@ -113,7 +113,10 @@ Status read_item(env::File& file, uint64_t at, uint32_t seed, Item& item) {
     RETURN_IF_ERROR(got);
   }
   bytes.resize(std::min(*got, bytes.size()));
-  return decode_item(bytes, seed, item) > 0 ? Status::success() : bad;
+  if (decode_item(bytes, seed, item) == 0) {
+    return bad;
+  }
+  return Status::success();
 }
 
 // Payloads up to this size are copied into one buffer, which is cheaper than giving each its own
@@ -196,8 +199,11 @@ static Status write_again(Segment& segment, uint64_t durable) {
 
 void Log::adopt(Recovered& recovered) {
   const auto wall = static_cast<uint64_t>(clock_.wall().micros());
-  log_ = recovered.log != 0 ? recovered.log
-                            : mix64(wall ^ mix64(static_cast<uint64_t>(clock_.now().nanos()))) | 1;
+  if (recovered.log != 0) {
+    log_ = recovered.log;
+  } else {
+    log_ = mix64(wall ^ mix64(static_cast<uint64_t>(clock_.now().nanos()))) | 1;
+  }
   for (Segment& segment : recovered.segments) {
     segments_.adopt(std::move(segment));
   }
@@ -248,7 +254,10 @@ Status Log::begin(const Recovered& recovered) {
 }
 
 PinnedGroup* Log::find(GroupId id) const {
-  return id.value() < groups_.size() ? groups_[id.value()].get() : nullptr;
+  if (id.value() >= groups_.size()) {
+    return nullptr;
+  }
+  return groups_[id.value()].get();
 }
 
 std::unique_ptr<PinnedGroup>& Log::place_of(GroupId id) {
@@ -292,7 +301,11 @@ uint32_t Log::add_item(PinnedGroup& group) {
   // The items (change records) of a group form a chain: `back` encodes how many batches ago the
   // previous one was written. start_item() cannot set it, because the item's batch is not yet known
   // there.
-  item_.back = group.last_batch == 0 ? 0 : batch.number() - group.last_batch + 1;
+  if (group.last_batch == 0) {
+    item_.back = 0;
+  } else {
+    item_.back = batch.number() - group.last_batch + 1;
+  }
   if (group.last_batch != batch.number()) {
     open_->touched.push_back(&group);
     group.last_batch = batch.number();
@@ -493,7 +506,10 @@ uint64_t Log::bytes_of(GroupId id) const {
   if (group == nullptr) {
     return 0;
   }
-  return group->stuck ? UINT64_MAX : group->log.bytes();
+  if (group->stuck) {
+    return UINT64_MAX;
+  }
+  return group->log.bytes();
 }
 
 // Returns the approximate size of the group's entries up to `index`. That index is usually a
@@ -514,7 +530,10 @@ uint64_t Log::bytes_through(GroupId id, Index index) const {
 
 Index Log::compacted(GroupId id) const {
   const PinnedGroup* group = find(id);
-  return group == nullptr ? Index() : group->log.compacted();
+  if (group != nullptr) {
+    return group->log.compacted();
+  }
+  return Index();
 }
 
 Stats Log::stats() const {
@@ -564,7 +583,11 @@ bool Log::wants_write() const {
 }
 
 void Log::take_open_batch() {
-  open_ = idle_ != nullptr ? std::move(idle_) : std::make_unique<OpenBatch>(log_, next_batch_);
+  if (idle_ != nullptr) {
+    open_ = std::move(idle_);
+  } else {
+    open_ = std::make_unique<OpenBatch>(log_, next_batch_);
+  }
   open_->batch.reset(log_, next_batch_++);
   open_->oldest = oldest_;
   open_->touched.clear();
@@ -638,7 +661,10 @@ uint32_t Log::depth(const OpenBatch& batch) {
     ++i;
   }
   const uint64_t needed = batch.batch.number() - segments_.at(i).first_batch + 1;
-  return needed <= std::numeric_limits<uint32_t>::max() ? static_cast<uint32_t>(needed) : 0;
+  if (needed > std::numeric_limits<uint32_t>::max()) {
+    return 0;
+  }
+  return static_cast<uint32_t>(needed);
 }
 
 // Starts a new segment unless the newest one has room for `bytes`. An oversized batch gets a
@@ -785,7 +811,9 @@ Log::Where Log::where_is(uint64_t batch) {
     where.batch = &flying_->batch;
   } else {
     for (const auto& sealed : sealed_) {
-      where.batch = sealed->batch.number() == batch ? &sealed->batch : where.batch;
+      if (sealed->batch.number() == batch) {
+        where.batch = &sealed->batch;
+      }
     }
   }
   where.segment = where.batch == nullptr ? segments_.of_batch(batch) : nullptr;
@@ -795,7 +823,10 @@ Log::Where Log::where_is(uint64_t batch) {
 Status Log::load_item(const Where& where, const Run& run, Item& item) {
   const Status bad = {Code::kCorrupted, "the metadata of a log entry cannot be read"};
   if (where.batch != nullptr) {
-    return where.batch->read_item(run.item, item) > 0 ? Status::success() : bad;
+    if (where.batch->read_item(run.item, item) == 0) {
+      return bad;
+    }
+    return Status::success();
   }
   if (where.segment == nullptr) {
     return bad;
@@ -810,7 +841,10 @@ Status Log::load_item(const Where& where, const Run& run, Item& item) {
     return first;
   }
   Status other = read_item(file, other_copy, seed, item);
-  return other.ok() || other.code() == Code::kUnavailable ? other : first;
+  if (other.ok() || other.code() == Code::kUnavailable) {
+    return other;
+  }
+  return first;
 }
 
 // Reads payload bytes of a batch without verifying their checksums. May return fewer than `bytes`.
@@ -981,7 +1015,9 @@ void Log::pin(PinnedGroup& group) {
     group.after->before = &group;
   }
   segment->pinned = &group;
-  segment->pinned_by_entries += entries ? 1 : 0;
+  if (entries) {
+    ++segment->pinned_by_entries;
+  }
 }
 
 void Log::unpin(PinnedGroup& group) {
@@ -993,7 +1029,9 @@ void Log::unpin(PinnedGroup& group) {
   if (group.after != nullptr) {
     group.after->before = group.before;
   }
-  segment->pinned_by_entries -= group.by_entries ? 1 : 0;
+  if (group.by_entries) {
+    --segment->pinned_by_entries;
+  }
   group.before = group.after = nullptr;
   group.pin = 0;
   group.by_entries = false;
@@ -1027,7 +1065,9 @@ uint64_t Log::window() {
     window_of_ = segments_.newest().number;
     uint64_t needed = 0;
     for (const auto& group : groups_) {
-      needed += group == nullptr ? 0 : group->log.bytes();
+      if (group != nullptr) {
+        needed += group->log.bytes();
+      }
     }
     window_ = std::max<uint64_t>(options_.rewrite_after_segments,
                                  2 * needed / options_.segment_bytes + 2);
@@ -1161,9 +1201,11 @@ std::vector<std::string_view> Batch::seal(BatchHeader& header) {
     bytes.emplace_back(directory_);
   }
   for (const Piece& piece : pieces_) {
-    bytes.push_back(piece.buffer.empty()
-                        ? std::string_view(small_).substr(piece.small_at, piece.bytes)
-                        : piece.buffer.view());
+    if (piece.buffer.empty()) {
+      bytes.push_back(std::string_view(small_).substr(piece.small_at, piece.bytes));
+    } else {
+      bytes.push_back(piece.buffer.view());
+    }
   }
   if (!directory_.empty()) {
     bytes.emplace_back(directory_);

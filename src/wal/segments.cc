@@ -38,7 +38,10 @@ uint32_t number_in(std::string_view name, std::string_view prefix) {
   name.remove_prefix(prefix.size());
   uint32_t number = 0;
   const auto [end, error] = std::from_chars(name.data(), name.data() + name.size(), number);
-  return error == std::errc() && end == name.data() + name.size() ? number : 0;
+  if (error == std::errc() && end == name.data() + name.size()) {
+    return number;
+  }
+  return 0;
 }
 
 std::string spare_name(uint32_t number) {
@@ -115,9 +118,11 @@ Status Segments::record_newest() {
   }
   const std::string prefix = path(std::string(kNewestPrefix));
   const std::string target = prefix + std::to_string(number);
-  RETURN_IF_ERROR(recorded_newest_ == 0
-                      ? disk_.open(target, env::OpenMode::kCreate).status()
-                      : disk_.rename(prefix + std::to_string(recorded_newest_), target));
+  if (recorded_newest_ == 0) {
+    RETURN_IF_ERROR(disk_.open(target, env::OpenMode::kCreate).status());
+  } else {
+    RETURN_IF_ERROR(disk_.rename(prefix + std::to_string(recorded_newest_), target));
+  }
   recorded_newest_ = number;
   return disk_.sync_directory(options_.directory);
 }
@@ -255,7 +260,10 @@ Segment* Segments::of_batch(uint64_t batch) {
   for (size_t i = segments_.size(); i > 0; --i) {
     Segment& segment = segments_[i - 1];
     if (batch >= segment.first_batch) {
-      return batch - segment.first_batch < segment.places.size() ? &segment : nullptr;
+      if (batch - segment.first_batch < segment.places.size()) {
+        return &segment;
+      }
+      return nullptr;
     }
   }
   return nullptr;

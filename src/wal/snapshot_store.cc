@@ -205,7 +205,10 @@ Status Store::load_wholes(std::map<GroupId, std::vector<SnapshotInfo>>& found) {
     std::vector<SnapshotInfo> useless;
     bool kept = false;
     for (SnapshotInfo& info : infos) {
-      const Status status = kept ? Status() : verify(info);
+      Status status;
+      if (!kept) {
+        status = verify(info);
+      }
       if (is_of_process(status)) {
         return status;
       }
@@ -362,7 +365,10 @@ uint64_t Store::received(GroupId group, Index index, Term term) const {
   const auto part = parts_.find(group);
   const bool this_one = part != parts_.end() && part->second.file.info().index == index &&
                         part->second.file.info().term == term;
-  return this_one ? part->second.file.bytes() : 0;
+  if (!this_one) {
+    return 0;
+  }
+  return part->second.file.bytes();
 }
 
 Status Store::start_part(const SnapshotInfo& info) {
@@ -509,7 +515,10 @@ uint32_t block_seed(uint64_t block, uint32_t seed) {
 Status read_exactly(env::File& file, uint64_t at, std::span<char> out, const char* what) {
   const auto got = file.read(at, out);
   RETURN_IF_ERROR(got);
-  return *got == out.size() ? Status::success() : damaged(what);
+  if (*got != out.size()) {
+    return damaged(what);
+  }
+  return Status::success();
 }
 
 Result<uint32_t> read_foot(env::File& file, SnapshotInfo& info) {
@@ -709,9 +718,10 @@ Status GrowingSnapshot::resume(const GoodPart& good) {
   pending_.assign(end - at_, '\0');
   const Result<size_t> read = file_->read(at_, pending_);
   RETURN_IF_ERROR(read);
-  return *read == pending_.size()
-             ? Status::success()
-             : Status(Code::kCorrupted, "a partly received snapshot is truncated");
+  if (*read != pending_.size()) {
+    return Status(Code::kCorrupted, "a partly received snapshot is truncated");
+  }
+  return Status::success();
 }
 
 void GrowingSnapshot::frame(std::string_view body) {
@@ -742,7 +752,9 @@ void GrowingSnapshot::add(std::string_view body, Done done) {
   }
   unsynced_ += blocks.size();
   const bool syncs = unsynced_ >= kSyncEachBytes;
-  unsynced_ = syncs ? 0 : unsynced_;
+  if (syncs) {
+    unsynced_ = 0;
+  }
   write_aside(std::move(blocks), syncs ? env::Sync::kData : env::Sync::kNone, std::move(done));
 }
 

@@ -34,9 +34,10 @@ using Error = boost::system::error_code;
 // does not accept: "[::1]:8001" gives "::1".
 std::string host_of(const std::string& node) {
   const std::string host = node.substr(0, node.rfind(':'));
-  return host.size() > 2 && host.front() == '[' && host.back() == ']'
-             ? host.substr(1, host.size() - 2)
-             : host;
+  if (host.size() > 2 && host.front() == '[' && host.back() == ']') {
+    return host.substr(1, host.size() - 2);
+  }
+  return host;
 }
 
 // The value of the Authorization header; empty for none.
@@ -44,8 +45,10 @@ std::string credentials_of(const Options& options) {
   if (!options.token.empty()) {
     return "Bearer " + options.token;
   }
-  return options.user.empty() ? ""
-                              : "Basic " + base64_encode(options.user + ":" + options.password);
+  if (options.user.empty()) {
+    return "";
+  }
+  return "Basic " + base64_encode(options.user + ":" + options.password);
 }
 
 // Returns the bytes of the HTTP request: its header and its body.
@@ -136,8 +139,11 @@ class SocketConnection : public Connection {
       if (const Error error = open(call.waits ? std::min(deadline, connect_deadline) : deadline)) {
         const bool is_tls = error.category() == asio::error::get_ssl_category();
         attempt.refusal = is_tls ? Code::kUnauthenticated : Code::kOk;
-        attempt.problem =
-            is_tls ? "TLS: " + error.message() + verdict() : "cannot connect: " + error.message();
+        if (is_tls) {
+          attempt.problem = "TLS: " + error.message() + verdict();
+        } else {
+          attempt.problem = "cannot connect: " + error.message();
+        }
         return attempt;
       }
       connected_ = true;
@@ -170,7 +176,10 @@ class SocketConnection : public Connection {
       if (!hope_()) {
         beast::get_lowest_layer(stream_).cancel();
         loop_.run();
-        return result ? Error(asio::error::timed_out) : result;
+        if (result) {
+          return Error(asio::error::timed_out);
+        }
+        return result;
       }
     }
     return result;
@@ -220,7 +229,9 @@ class SocketConnection : public Connection {
     // responded before it was sent completely.
     const Error failed = piece == nullptr ? read_all(parser, call) : read_pieces(parser, *piece);
     if (failed) {
-      error = error && !refuses_certificate(failed) ? error : failed;
+      if (!error || refuses_certificate(failed)) {
+        error = failed;
+      }
       if (refuses_certificate(error)) {
         // In TLS 1.3 a client may write before it learns that the server rejects its certificate.
         // The server has not read the request, so it counts as not sent.
@@ -262,7 +273,11 @@ class SocketConnection : public Connection {
     const auto read = [&](Done done) { read_some(parser, done); };
     Error error;
     while (!error && !parser.is_done()) {
-      error = call.waits && hope_ ? wait_in_hope(read) : wait(read);
+      if (call.waits && hope_) {
+        error = wait_in_hope(read);
+      } else {
+        error = wait(read);
+      }
     }
     return error;
   }

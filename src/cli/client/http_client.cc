@@ -75,7 +75,9 @@ Status status_of(const Answer& answer) {
   }
   std::string text = "HTTP " + std::to_string(answer.status) + " from " + answer.node;
   const bool is_page = answer.body.starts_with('<');
-  text += answer.body.empty() || is_page ? "" : ": " + answer.body;
+  if (!answer.body.empty() && !is_page) {
+    text += ": " + answer.body;
+  }
   return Status(answer.status >= 500 ? Code::kUnavailable : Code::kInvalidArgument, text);
 }
 
@@ -121,7 +123,10 @@ bool is_over(const Call& call) { return call.is_over && call.is_over(); }
 // stays unchanged: all attempts share one idempotency key, so the error applies to all of them.
 Status unknown_if(bool maybe_done, const Status& last) {
   const bool decided = row_of(last.code()).retry == Retry::kNo;
-  return maybe_done && !decided ? Status(Code::kUnknownOutcome, last.message()) : last;
+  if (maybe_done && !decided) {
+    return Status(Code::kUnknownOutcome, last.message());
+  }
+  return last;
 }
 
 Status failure_of(const Attempt& attempt, const std::string& node) {
@@ -183,7 +188,10 @@ struct HttpClient::State {
   }
 
   Identity& identity() {
-    return options.others == nullptr ? own_identity : options.others->identity;
+    if (options.others == nullptr) {
+      return own_identity;
+    }
+    return options.others->identity;
   }
   void name_cluster(Call& call) { set_header(kIdentityHeader, identity().wanted(), call); }
   void learn_identity(const Attempt& attempt) {
@@ -237,7 +245,9 @@ struct HttpClient::State {
     node = options.nodes[position];
     if (options.others != nullptr && silent_nodes >= options.nodes.size() && may_go_anywhere()) {
       const std::string other = options.others->next(options);
-      node = other.empty() ? node : other;
+      if (!other.empty()) {
+        node = other;
+      }
     }
   }
 
@@ -377,7 +387,11 @@ Status HttpClient::stream(const Call& call, Duration silence, const OnPiece& pie
       return Status::success();
     }
     if (attempt.reached == Reached::kAnswered) {
-      last = attempt.answer.status < 400 ? Status::success() : status_of(attempt.answer);
+      if (attempt.answer.status < 400) {
+        last = Status::success();
+      } else {
+        last = status_of(attempt.answer);
+      }
     } else {
       last = failure_of(attempt, asked);
     }

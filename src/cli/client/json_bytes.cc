@@ -23,9 +23,10 @@ std::string get_bytes(const json::object& object, const std::string& name) {
     return std::string(text->get_string());
   }
   const json::value* const coded = object.if_contains(name + "_base64");
-  return coded && coded->is_string()
-             ? base64_decode(std::string_view(coded->get_string())).value_or("")
-             : std::string();
+  if (!coded || !coded->is_string()) {
+    return {};
+  }
+  return base64_decode(std::string_view(coded->get_string())).value_or("");
 }
 
 Result<json::object> parse_user_object(std::string_view text) {

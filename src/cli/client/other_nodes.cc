@@ -96,7 +96,10 @@ std::string OtherNodes::next(const Options& options) {
   }
   // Check that the node at this address belongs to the same cluster. From the client's machine, an
   // advertised address such as 127.0.0.1:8001 may lead to another cluster.
-  return ask_for_nodes(options, address).cluster == cluster ? address : std::string();
+  if (ask_for_nodes(options, address).cluster == cluster) {
+    return address;
+  }
+  return {};
 }
 
 }  // namespace quorate::client

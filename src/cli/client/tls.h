@@ -53,7 +53,10 @@ template <class AnyOptions>
 // message. Returns an empty string if the node's certificate was not the problem.
 [[nodiscard]] inline std::string verdict_on(const SSL* tls) {
   const long code = SSL_get_verify_result(tls);
-  return code == X509_V_OK ? "" : std::string(": ") + X509_verify_cert_error_string(code);
+  if (code == X509_V_OK) {
+    return "";
+  }
+  return std::string(": ") + X509_verify_cert_error_string(code);
 }
 
 }  // namespace quorate::client

@@ -156,9 +156,13 @@ json::value tree_of(const Given& given) {
     }
     return object;
   }
-  return given.kind == Kind::kNumber ? json::value(given.number)
-         : given.kind == Kind::kFlag ? json::value(given.number != 0)
-                                     : json::value(query_text(given));
+  if (given.kind == Kind::kNumber) {
+    return json::value(given.number);
+  }
+  if (given.kind == Kind::kFlag) {
+    return json::value(given.number != 0);
+  }
+  return json::value(query_text(given));
 }
 
 // Returns the position of "{name}" or "{name...}" in the pattern of a route.
@@ -371,7 +375,10 @@ const json::value* AnswerInput::find(std::string_view name) const {
 
 // In a Redis reply, the fields of a nested struct are flattened into the outer one.
 const json::value* AnswerInput::object(std::string_view name) const {
-  return part_.is_array() ? &part_ : find(name);
+  if (part_.is_array()) {
+    return &part_;
+  }
+  return find(name);
 }
 
 std::span<const json::value> AnswerInput::items(std::string_view name) const {
@@ -430,21 +437,28 @@ std::optional<Duration> AnswerInput::duration(std::string_view name) const {
     return std::nullopt;
   }
   constexpr uint64_t kMillisMax = INT64_MAX / 1'000'000;
-  return millis && *millis <= kMillisMax
-             ? std::optional(Duration::millis(static_cast<int64_t>(*millis)))
-             : std::nullopt;
+  if (!millis || *millis > kMillisMax) {
+    return std::nullopt;
+  }
+  return Duration::millis(static_cast<int64_t>(*millis));
 }
 
 std::optional<Stamp> AnswerInput::stamp(std::string_view name, const verb::Rule& rule) const {
   const std::string key = std::string(name) + "_ms";
   const std::optional<uint64_t> millis = number(key);
   if (!millis) {
-    return find(key) == nullptr ? std::nullopt : std::optional(Stamp::never());
+    if (find(key) == nullptr) {
+      return std::nullopt;
+    }
+    return Stamp::never();
   }
   const Stamp stamp = Stamp::from_millis(static_cast<int64_t>(*millis));
   // A timestamp plus its reported age gives the node's current time. An age of zero is not usable,
   // because the node also reports zero for a timestamp in the future.
-  const std::optional<Duration> age = rule.age.empty() ? std::nullopt : duration(rule.age);
+  std::optional<Duration> age;
+  if (!rule.age.empty()) {
+    age = duration(rule.age);
+  }
   if (age && *age > Duration()) {
     body_.now = stamp + *age;
   }
@@ -458,7 +472,10 @@ std::optional<size_t> AnswerInput::choice(std::string_view name,
                                           std::span<const std::string_view> words) const {
   const std::optional<std::string_view> word = text(name);
   const auto found = word ? std::ranges::find(words, *word) : words.end();
-  return found == words.end() ? std::nullopt : std::optional<size_t>(found - words.begin());
+  if (found == words.end()) {
+    return std::nullopt;
+  }
+  return found - words.begin();
 }
 
 }  // namespace

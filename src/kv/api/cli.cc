@@ -93,9 +93,13 @@ Command with_verb(const VerbInfo& verb, Command command) {
       continue;
     }
     Flag& flag = flags.emplace_back(flag_for(field, texts));
-    flag.value = field.type == FieldType::kText ? "VALUE" : flag.value;
+    if (field.type == FieldType::kText) {
+      flag.value = "VALUE";
+    }
     for (const auto& [name, value] : kValueNames) {
-      flag.value = name == field.name ? value : flag.value;
+      if (name == field.name) {
+        flag.value = value;
+      }
     }
   }
   flags.insert(flags.end(), has_value ? 1 : 0, kFile);
@@ -106,7 +110,9 @@ Command with_verb(const VerbInfo& verb, Command command) {
   }
   flags.push_back(kKeyspace);
   command.flags = flags;
-  command.summary = command.summary.empty() ? verb.verb.text : command.summary;
+  if (command.summary.empty()) {
+    command.summary = verb.verb.text;
+  }
   const std::string_view details = verb.verb.details;
   command.help =
       texts.emplace_back(details).append(details.empty() ? "" : " ").append(command.help);
@@ -276,7 +282,10 @@ const Command kKvCommands[] = {
 // string. A json::value would round a number to a double.
 std::string scalar_of(const std::string& word) {
   const bool is_json = kv::parse_scalar(word).kind != kv::JsonScalar::Kind::kNone;
-  return is_json ? word : json::serialize(json::value(word));
+  if (is_json) {
+    return word;
+  }
+  return json::serialize(json::value(word));
 }
 
 // Like json::serialize(), but inserts the results of scalar_of() as they are.
@@ -284,7 +293,11 @@ std::string serialize_fields(const json::object& fields) {
   std::string members;
   for (const auto& [name, field] : fields) {
     members += (members.empty() ? "\"" : ",\"") + std::string(name) + "\":";
-    members += kv::takes_scalar(name) ? std::string(field.get_string()) : json::serialize(field);
+    if (kv::takes_scalar(name)) {
+      members += std::string(field.get_string());
+    } else {
+      members += json::serialize(field);
+    }
   }
   return "{" + members + "}";
 }
@@ -358,7 +371,10 @@ Result<client::Answer> send_verb(Session& session, const VerbInfo& verb, const j
     }
   }
   call.target = (verb.is_query ? pass_read_flags(session, target) : target).text();
-  return verb.is_query ? session.call(std::move(call)) : session.write(std::move(call));
+  if (!verb.is_query) {
+    return session.write(std::move(call));
+  }
+  return session.call(std::move(call));
 }
 
 Exit run_declared(Session& session, const VerbInfo& verb) {

@@ -71,15 +71,23 @@ class CollectionReader {
   Status read(ReplyTree reply, ReplyTree expiries) {
     RETURN_IF_ERROR(emit({"DEL", key_}));
     const bool is_stream = paging_.type == Type::kStream;
-    RETURN_IF_ERROR(is_stream ? read_groups() : Status::success());
+    if (is_stream) {
+      RETURN_IF_ERROR(read_groups());
+    }
     while (!sink_.failures.contains(key_)) {
       if (reply.is_too_large() && paging_.limit > 1) {
         paging_.limit /= 2;
       } else if (is_good(reply) && is_good(expiries)) {
-        RETURN_IF_ERROR(is_stream ? add_entries(paging_.parse_page(reply))
-                                  : add_with_expiries(paging_.parse_page(reply), expiries));
+        if (is_stream) {
+          RETURN_IF_ERROR(add_entries(paging_.parse_page(reply)));
+        } else {
+          RETURN_IF_ERROR(add_with_expiries(paging_.parse_page(reply), expiries));
+        }
         if (paging_.cursor.empty()) {
-          return is_stream ? finish_stream() : Status::success();
+          if (!is_stream) {
+            return Status::success();
+          }
+          return finish_stream();
         }
       }
       Result<std::vector<ReplyTree>> next = source_.run({paging_.command()});
@@ -127,13 +135,18 @@ class CollectionReader {
     return Status::success();
   }
 
+  static const char* add_command_of(Type type) {
+    switch (type) {
+      case Type::kList: return "RPUSH";
+      case Type::kSet: return "SADD";
+      case Type::kHash: return "HSET";
+      default: return "ZADD";
+    }
+  }
+
   Status add(std::vector<Strings> elements) {
     const Type type = paging_.type;
-    const Strings bare = {type == Type::kList   ? "RPUSH"
-                          : type == Type::kSet  ? "SADD"
-                          : type == Type::kHash ? "HSET"
-                                                : "ZADD",
-                          key_};
+    const Strings bare = {add_command_of(type), key_};
     Strings command = bare;
     size_t bytes = 0;
     for (Strings& element : elements) {
@@ -205,7 +218,11 @@ class CollectionReader {
       RETURN_IF_ERROR(emit({"XTRIM", key_, "MAXLEN", "0"}));
       RETURN_IF_ERROR(emit({"XSETID", key_, "0-0", "ENTRIESADDED", "0"}));
       const bool is_last = page.items.size() < kElementsAtOnce;
-      from = is_last ? "" : kv::entry_id_behind(page.items.back().at(0).text);
+      if (is_last) {
+        from = "";
+      } else {
+        from = kv::entry_id_behind(page.items.back().at(0).text);
+      }
     }
     return Status::success();
   }
@@ -237,7 +254,9 @@ class CollectionReader {
     RETURN_IF_ERROR(
         emit({"XSETID", key_, is_above_last ? deleted_id : last, "ENTRIESADDED",
               added.is_null() ? std::to_string(length_) : added.text, "MAXDELETEDID", deleted_id}));
-    RETURN_IF_ERROR(is_above_last ? emit({"XSETID", key_, last}) : Status::success());
+    if (is_above_last) {
+      RETURN_IF_ERROR(emit({"XSETID", key_, last}));
+    }
     // Set each group's ENTRIESREAD last, because the target may cap it at the stream's
     // ENTRIESADDED.
     for (const ReplyTree& group : groups) {
@@ -298,8 +317,10 @@ Status read_some_keys(Peer& source, std::span<const std::string> keys, KeySink& 
     } else if (!type.has_value() && of[0].text != "none") {
       sink.failures.emplace(keys[at], "its type " + of[0].text + " belongs to a Redis module");
     } else if (type.has_value() && of[2].number != -2) {
-      const int64_t guess =
-          of[2].number < 0 ? 0 : static_cast<int64_t>(now_millis()) + of[2].number;
+      int64_t guess = 0;
+      if (of[2].number >= 0) {
+        guess = static_cast<int64_t>(now_millis()) + of[2].number;
+      }
       found.emplace_back(Paging{.type = *type, .key = keys[at], .limit = kElementsAtOnce},
                          of[1].is_error() ? guess : std::max<int64_t>(of[1].number, 0));
       commands.push_back(found.back().first.command());
@@ -315,9 +336,10 @@ Status read_some_keys(Peer& source, std::span<const std::string> keys, KeySink& 
     if (paging.type != Type::kString) {
       RETURN_IF_ERROR(
           CollectionReader(source, paging, sink).read(std::move(page), (*expiries)[at]));
-      RETURN_IF_ERROR(
-          end == 0 ? Status::success()
-                   : sink.add_command(paging.key, {"PEXPIREAT", paging.key, std::to_string(end)}));
+      if (end != 0) {
+        RETURN_IF_ERROR(
+            sink.add_command(paging.key, {"PEXPIREAT", paging.key, std::to_string(end)}));
+      }
     } else if (page.is_error()) {
       sink.failures.emplace(paging.key, page.text);
     } else if (!page.is_null()) {
@@ -349,17 +371,24 @@ class Fingerprints final : public KeySink {
     } else if (name == "XCLAIM") {
       command.pop_back();  // ignore the delivery time, which is only approximate
     }
-    const size_t width = name == "RPUSH" || name == "SADD"  ? 1
-                         : name == "HSET" || name == "ZADD" ? 2
-                                                            : command.size() - 2;
+    size_t width = 0;
+    if (name == "RPUSH" || name == "SADD") {
+      width = 1;
+    } else if (name == "HSET" || name == "ZADD") {
+      width = 2;
+    } else {
+      width = command.size() - 2;
+    }
     for (size_t at = 2; at < command.size(); at += width) {
       uint64_t hash = hash64(name, name == "RPUSH" ? print.parts.size() : 0);
       for (size_t word = at; word < at + width; ++word) {
         // Hash a score by its numeric value, because versions of Redis print it with different
         // digits.
-        hash = name == "ZADD" && word == at
-                   ? mix64(hash ^ std::bit_cast<uint64_t>(std::atof(command[at].c_str()) + 0.0))
-                   : hash64(command[word], hash);
+        if (name == "ZADD" && word == at) {
+          hash = mix64(hash ^ std::bit_cast<uint64_t>(std::atof(command[at].c_str()) + 0.0));
+        } else {
+          hash = hash64(command[word], hash);
+        }
       }
       print.parts.push_back(hash);
     }
@@ -385,13 +414,21 @@ std::string difference(const Fingerprints::Print& source, const Fingerprints::Pr
     const int64_t end = std::max(source.end, target.end);
     const bool has_ended =
         end != 0 && end < static_cast<int64_t>(now_millis()) + kClocksDifferMillis;
-    return has_ended              ? ""
-           : source.parts.empty() ? "it exists only in Quorate"
-                                  : "it exists only in Redis";
+    if (has_ended) {
+      return "";
+    }
+    if (source.parts.empty()) {
+      return "it exists only in Quorate";
+    }
+    return "it exists only in Redis";
   }
-  return source.parts != target.parts                              ? "its contents differ"
-         : std::abs(source.end - target.end) > kClocksDifferMillis ? "its expiry time differs"
-                                                                   : "";
+  if (source.parts != target.parts) {
+    return "its contents differ";
+  }
+  if (std::abs(source.end - target.end) > kClocksDifferMillis) {
+    return "its expiry time differs";
+  }
+  return "";
 }
 
 }  // namespace
@@ -476,7 +513,10 @@ Status KeyWriter::add_command(const std::string& key, Strings command) {
   commands_.push_back(std::move(command));
   keys_.push_back(key);
   bytes_ += bytes;
-  return bytes_ < kEnoughBytes && commands_.size() < kCommandsAtOnce ? Status::success() : send();
+  if (bytes_ < kEnoughBytes && commands_.size() < kCommandsAtOnce) {
+    return Status::success();
+  }
+  return send();
 }
 
 Status KeyWriter::send() {
@@ -495,7 +535,9 @@ Status KeyWriter::send() {
 Status KeyWriter::finish() {
   RETURN_IF_ERROR(send());
   for (const std::string& key : std::exchange(collections_, {})) {
-    RETURN_IF_ERROR(failures.contains(key) ? target_.ask({"DEL", key}).status() : Status());
+    if (failures.contains(key)) {
+      RETURN_IF_ERROR(target_.ask({"DEL", key}).status());
+    }
   }
   return Status::success();
 }

@@ -32,9 +32,10 @@ template <class V>
 // Returns the text to print for a key: the value if the key holds a string, or the type and element
 // count if it holds a collection, as in "(list of 3)".
 [[nodiscard]] inline std::string value_or_type(const kv::ShownItem& item) {
-  return item.type.empty()
-             ? std::string(item.value)
-             : "(" + std::string(item.type) + " of " + std::to_string(item.count) + ")";
+  if (item.type.empty()) {
+    return std::string(item.value);
+  }
+  return "(" + std::string(item.type) + " of " + std::to_string(item.count) + ")";
 }
 
 namespace json = boost::json;
@@ -138,13 +139,17 @@ Result<Received<kv::ShownItem>> item_in(const Result<Answer>& answer) {
 }  // namespace
 
 Exit kv_put(Session& session) {
-  return count_conditions(session) > 1 ? session.usage_error("give at most one of the --if- flags")
-                                       : run_declared(session, kv::kInfoOf<kv::Put>);
+  if (count_conditions(session) > 1) {
+    return session.usage_error("give at most one of the --if- flags");
+  }
+  return run_declared(session, kv::kInfoOf<kv::Put>);
 }
 
 Exit kv_cas(Session& session) {
-  return count_conditions(session) != 1 ? session.usage_error("give exactly one of the --if- flags")
-                                        : run_declared(session, kv::kInfoOf<kv::Put>);
+  if (count_conditions(session) != 1) {
+    return session.usage_error("give exactly one of the --if- flags");
+  }
+  return run_declared(session, kv::kInfoOf<kv::Put>);
 }
 
 Exit kv_get(Session& session) {
@@ -202,10 +207,15 @@ Exit kv_rate_limit(Session& session) {
   }
   const auto answer = ask_about_keys<kv::RateLimit>(session, *fields);
   const Exit shown = show(session, answer, [](const kv::Rated& rated) {
-    return rated.allowed ? "allowed, " + std::to_string(rated.tokens_left) + " left\n"
-                         : "refused, try again in " + shown_span(rated.retry_after) + "\n";
+    if (rated.allowed) {
+      return "allowed, " + std::to_string(rated.tokens_left) + " left\n";
+    }
+    return "refused, try again in " + shown_span(rated.retry_after) + "\n";
   });
-  return answer.ok() && !answer->allowed ? Exit::kRefused : shown;
+  if (answer.ok() && !answer->allowed) {
+    return Exit::kRefused;
+  }
+  return shown;
 }
 
 // ---- many keys ----------------------------------------------------------------------------------
@@ -220,7 +230,11 @@ Result<json::array> items_of_lines(std::string_view text) {
   for (int line = 1; !text.empty(); ++line) {
     const size_t end = text.find('\n');
     const std::string_view part = text.substr(0, end);
-    text = end == std::string_view::npos ? std::string_view() : text.substr(end + 1);
+    if (end == std::string_view::npos) {
+      text = std::string_view();
+    } else {
+      text = text.substr(end + 1);
+    }
     if (part.find_first_not_of(" \t\r") == std::string_view::npos) {
       continue;
     }
@@ -369,7 +383,10 @@ Exit kv_put_many(Session& session) {
     std::string body = is_conditional ? "{\"if_all_absent\":true,\"items\":[" : "{\"items\":[";
     size_t end = begin;
     while (end < items->size() && end - begin < limits::kBatchItemsMax && body.size() < bytes_max) {
-      body += (end == begin ? "" : ",") + json::serialize((*items)[end]);
+      if (end != begin) {
+        body += ",";
+      }
+      body += json::serialize((*items)[end]);
       ++end;
     }
     // --if-all-absent only works within one request. With several, an earlier request could store
@@ -396,7 +413,9 @@ Exit kv_get_many(Session& session) {
   return show(session, ask_for(session, false), [&session](const kv::ItemsResponse& found) {
     std::string lines;
     for (const kv::ShownItem& item : found.items) {
-      lines += item.version != 0 ? line_of(session, item, false) : "";
+      if (item.version != 0) {
+        lines += line_of(session, item, false);
+      }
     }
     return lines;
   });

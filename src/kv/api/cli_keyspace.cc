@@ -38,7 +38,10 @@ std::string target_of_name(const std::string& name) {
 
 std::string quota_text(const json::object& keyspace, std::string_view name) {
   const uint64_t quota = get_number(keyspace, name);
-  return quota == 0 ? "no quota" : "at most " + std::to_string(quota);
+  if (quota == 0) {
+    return "no quota";
+  }
+  return "at most " + std::to_string(quota);
 }
 
 std::string describe(const json::object& keyspace) {
@@ -50,14 +53,19 @@ std::string describe(const json::object& keyspace) {
   text += "; keys: " + quota_text(keyspace, "keys_max");
   text += "; bytes: " + quota_text(keyspace, "bytes_max");
   const uint64_t above = get_number(keyspace, "compress_above");
-  text += above == 0 ? "; values: not compressed"
-                     : "; values: compressed from " + std::to_string(above) + " bytes on";
+  if (above == 0) {
+    text += "; values: not compressed";
+  } else {
+    text += "; values: compressed from " + std::to_string(above) + " bytes on";
+  }
   if (keyspace.contains("keys")) {
     const uint64_t bytes = get_number(keyspace, "bytes");
     const uint64_t saved = get_number(keyspace, "saved_bytes");
     text += "; holds " + std::to_string(get_number(keyspace, "keys")) + " keys, " +
             std::to_string(bytes) + " bytes";
-    text += saved == 0 ? "" : " kept in " + std::to_string(bytes - saved);
+    if (saved != 0) {
+      text += " kept in " + std::to_string(bytes - saved);
+    }
   }
   return text + "\n";
 }

@@ -110,7 +110,10 @@ Result<RedisUrl> RedisUrl::parse(std::string_view text) {
   }
   url.host = text;
   uint16_t port = 0;
-  return url.host.empty() || !read_whole(url.port, port) ? Result<RedisUrl>(wrong) : url;
+  if (url.host.empty() || !read_whole(url.port, port)) {
+    return wrong;
+  }
+  return url;
 }
 
 void RedisPeer::Close::operator()(BIO* socket) const { BIO_free_all(socket); }
@@ -127,11 +130,16 @@ Status RedisPeer::connect(const RedisUrl& url, const std::string& authority) {
   for (const int option : {SO_RCVTIMEO, SO_SNDTIMEO}) {
     (void)::setsockopt(descriptor, SOL_SOCKET, option, &kRedisSilence, sizeof(kRedisSilence));
   }
-  RETURN_IF_ERROR(url.is_tls ? add_tls(url.host, authority) : Status::success());
-  const Status status = ask(!url.user.empty()       ? Strings{"AUTH", url.user, url.password}
-                            : !url.password.empty() ? Strings{"AUTH", url.password}
-                                                    : Strings{"PING"})
-                            .status();
+  if (url.is_tls) {
+    RETURN_IF_ERROR(add_tls(url.host, authority));
+  }
+  Strings greeting = {"PING"};
+  if (!url.user.empty()) {
+    greeting = {"AUTH", url.user, url.password};
+  } else if (!url.password.empty()) {
+    greeting = {"AUTH", url.password};
+  }
+  const Status status = ask(greeting).status();
   if (status.message().find("NOAUTH") != std::string::npos) {
     return Status(status.code(),
                   "the Redis at " + url.host +
@@ -219,10 +227,11 @@ Result<std::vector<ReplyTree>> RedisPeer::run(const std::vector<Strings>& comman
 
 Status RedisPeer::receive(ReplyTree& reply) {
   reply = {};
-  return kv::read_reply([this](redis::Part& part) { return next_part(part); }, reply)
-             ? Status::success()
-             : Status(Code::kUnavailable,
-                      name_ + " did not send a valid Redis reply: " + socket_problem());
+  if (!kv::read_reply([this](redis::Part& part) { return next_part(part); }, reply)) {
+    return Status(Code::kUnavailable,
+                  name_ + " did not send a valid Redis reply: " + socket_problem());
+  }
+  return Status::success();
 }
 
 // ---- RedisChanges ------------------------------------------------------------------------------

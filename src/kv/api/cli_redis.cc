@@ -79,17 +79,29 @@ class RedisImport {
   // `url` is not set if the source is the RDB file `path`.
   Status run(const std::optional<RedisUrl>& url, const std::string& path) {
     const std::string authority = session_.arguments().value("--redis-authority").value_or("");
-    RETURN_IF_ERROR(url ? source_.connect(*url, authority) : file_server_.start(path, source_));
+    if (url) {
+      RETURN_IF_ERROR(source_.connect(*url, authority));
+    } else {
+      RETURN_IF_ERROR(file_server_.start(path, source_));
+    }
     RETURN_IF_ERROR(choose_databases(url ? url->db : std::nullopt));
-    RETURN_IF_ERROR(is_from_quorate_ ? check_distinct(databases_.front()) : Status::success());
-    RETURN_IF_ERROR(follows_ ? changes_.start(*url, authority) : Status::success());
+    if (is_from_quorate_) {
+      RETURN_IF_ERROR(check_distinct(databases_.front()));
+    }
+    if (follows_) {
+      RETURN_IF_ERROR(changes_.start(*url, authority));
+    }
     calls_ = count_calls();
     for (Database& database : databases_) {
-      RETURN_IF_ERROR(mirrors_ ? Status::success() : check_absent(database));
+      if (!mirrors_) {
+        RETURN_IF_ERROR(check_absent(database));
+      }
     }
     RETURN_IF_ERROR(copy_functions(follows_ ? mirrors_ : overwrites_));
     RETURN_IF_ERROR(copy_everything());
-    RETURN_IF_ERROR(follows_ ? follow() : Status::success());
+    if (follows_) {
+      RETURN_IF_ERROR(follow());
+    }
     for (const Database& database : databases_) {
       failed += database.failures.size();
     }
@@ -125,7 +137,9 @@ class RedisImport {
     const bool is_cluster = info->text.find("cluster_enabled:1") != std::string::npos;
     is_from_quorate_ = info->text.find("quorate_version:") != std::string::npos;
     slots_.set();
-    RETURN_IF_ERROR(is_cluster ? read_slots() : Status::success());
+    if (is_cluster) {
+      RETURN_IF_ERROR(read_slots());
+    }
     const std::optional<std::string> keyspace = session_.arguments().value("--keyspace");
     if (only.has_value()) {
       if (!keyspace.has_value() && *only >= redis::kDatabases) {
@@ -161,11 +175,13 @@ class RedisImport {
       return Status(Code::kInvalidArgument,
                     "the source URL refers to the target database itself, so nothing was copied");
     }
-    return removed->number == 1 ? Status::success()
-                                : Status(Code::kResourceExhausted,
-                                         database.keyspace +
-                                             " evicts keys, so nothing was copied; give it more "
-                                             "memory or turn off eviction");
+    if (removed->number != 1) {
+      return Status(Code::kResourceExhausted,
+                    database.keyspace +
+                        " evicts keys, so nothing was copied; give it more "
+                        "memory or turn off eviction");
+    }
+    return Status::success();
   }
 
   // Reads which hash slots the source owns, if it is one master of a Redis Cluster. Quorate may
@@ -225,7 +241,9 @@ class RedisImport {
   }
 
   Status list_source(Database& database) {
-    RETURN_IF_ERROR(database.is_in_source ? select(database) : Status::success());
+    if (database.is_in_source) {
+      RETURN_IF_ERROR(select(database));
+    }
     for (std::string cursor = database.is_in_source ? "0" : ""; !cursor.empty();) {
       const Result<ReplyTree> page = source_.ask({"SCAN", cursor, "COUNT", "1000"});
       RETURN_IF_ERROR(page);
@@ -252,7 +270,9 @@ class RedisImport {
   // Fails if the import would overwrite or delete keys in Quorate without the user's consent.
   // --follow deletes the keys that Redis does not have, so it needs an empty target or --mirror.
   Status check_absent(Database& database) {
-    RETURN_IF_ERROR(overwrites_ && !follows_ ? Status::success() : list_target(database));
+    if (!overwrites_ || follows_) {
+      RETURN_IF_ERROR(list_target(database));
+    }
     Strings ours = std::exchange(database.keys, {});
     if (ours.empty()) {
       return Status::success();
@@ -314,7 +334,9 @@ class RedisImport {
     }
     libraries = 0;
     for (const auto& [name, code] : *theirs) {
-      libraries += change(name, {"FUNCTION", "LOAD", "REPLACE", code}) ? 1 : 0;
+      if (change(name, {"FUNCTION", "LOAD", "REPLACE", code})) {
+        ++libraries;
+      }
     }
     return Status::success();
   }
@@ -325,7 +347,9 @@ class RedisImport {
     for (Database& database : databases_) {
       database.failures.clear();
       RETURN_IF_ERROR(list_source(database));
-      RETURN_IF_ERROR(deletes() ? list_target(database) : Status::success());
+      if (deletes()) {
+        RETURN_IF_ERROR(list_target(database));
+      }
     }
     RETURN_IF_ERROR(each_batch("copying", &RedisImport::copy));
     for (Database& database : databases_) {
@@ -360,7 +384,9 @@ class RedisImport {
     const Result<std::vector<ReplyTree>> replies = target.run(deletions);
     RETURN_IF_ERROR(replies);
     for (const ReplyTree& reply : *replies) {  // a failed DEL shows up in the later comparison
-      deleted += reply.number == 1 ? 1 : 0;
+      if (reply.number == 1) {
+        ++deleted;
+      }
     }
     return std::move(writer.failures);
   }
@@ -417,8 +443,9 @@ class RedisImport {
     }
     size_t done = 0;
     for (Database& database : databases_) {
-      RETURN_IF_ERROR(database.is_in_source && !database.keys.empty() ? select(database)
-                                                                      : Status());
+      if (database.is_in_source && !database.keys.empty()) {
+        RETURN_IF_ERROR(select(database));
+      }
       for (Keys rest = database.keys; !rest.empty();) {
         const auto keys = rest.first(std::min(kBatchKeys, rest.size()));
         rest = rest.subspan(keys.size());
@@ -443,7 +470,12 @@ class RedisImport {
     kVerdict,  // only compares the keys that have changed
   };
 
-  Status poll_changes() { return follows_ ? changes_.poll() : Status::success(); }
+  Status poll_changes() {
+    if (!follows_) {
+      return Status::success();
+    }
+    return changes_.poll();
+  }
 
   // Returns the number of calls of each command, or nothing if the server does not report them.
   std::map<std::string, int64_t> count_calls() {
@@ -492,8 +524,9 @@ class RedisImport {
     RETURN_IF_ERROR(run_round(Round::kLast));
     RETURN_IF_ERROR(run_round(Round::kVerdict));
     for (Database& database : databases_) {
-      RETURN_IF_ERROR(database.is_used && database.is_in_source ? list_unmatched(database)
-                                                                : Status());
+      if (database.is_used && database.is_in_source) {
+        RETURN_IF_ERROR(list_unmatched(database));
+      }
     }
     return each_batch("comparing", &RedisImport::compare);
   }
@@ -546,8 +579,9 @@ class RedisImport {
         database.failures.erase(key);
       }
     }
-    RETURN_IF_ERROR(round == Round::kVerdict ? Status()
-                                             : each_batch("copying", &RedisImport::copy));
+    if (round != Round::kVerdict) {
+      RETURN_IF_ERROR(each_batch("copying", &RedisImport::copy));
+    }
     RETURN_IF_ERROR(each_batch("comparing", &RedisImport::compare));
     for (Database& database : databases_) {
       database.keys.clear();
@@ -644,13 +678,20 @@ Exit kv_import_redis(Session& session) {
                              {"libraries", import.libraries},
                              {"failed", import.failed}};
   std::string text = std::to_string(import.copied) + " keys";
-  text += import.libraries == 0 ? "" : " and " + std::to_string(import.libraries) + " libraries";
+  if (import.libraries != 0) {
+    text += " and " + std::to_string(import.libraries) + " libraries";
+  }
   text += " copied";
-  text += import.deleted == 0 ? "" : ", " + std::to_string(import.deleted) + " deleted";
-  session.print(session.json()       ? json::serialize(said) + "\n"
-                : import.failed == 0 ? "ok, " + text + "; both sides are the same\n"
-                                     : text + "; " + std::to_string(import.failed) +
-                                           " could not be copied or differ\n");
+  if (import.deleted != 0) {
+    text += ", " + std::to_string(import.deleted) + " deleted";
+  }
+  if (session.json()) {
+    session.print(json::serialize(said) + "\n");
+  } else if (import.failed == 0) {
+    session.print("ok, " + text + "; both sides are the same\n");
+  } else {
+    session.print(text + "; " + std::to_string(import.failed) + " could not be copied or differ\n");
+  }
   return import.failed == 0 ? Exit::kDone : Exit::kRefused;
 }
 
@@ -685,10 +726,11 @@ Status export_resp(Session& session, const ExportOutput& output, uint64_t& expor
       exported += keys.size();
       RETURN_IF_ERROR(read_keys(source, keys, sink));
       const auto failure = sink.failures.begin();
-      return sink.failures.empty()
-                 ? Status::success()
-                 : Status(Code::kPreconditionFailed,
-                          "the key " + shown(failure->first) + ": " + failure->second);
+      if (!sink.failures.empty()) {
+        return Status(Code::kPreconditionFailed,
+                      "the key " + shown(failure->first) + ": " + failure->second);
+      }
+      return Status::success();
     };
     RETURN_IF_ERROR(each_page_of(session, keyspace, true, write_page));
   }

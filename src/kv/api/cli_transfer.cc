@@ -44,19 +44,22 @@ Status check_other_databases(Session& session) {
   for (uint32_t db = 1; db < redis::kDatabases; ++db) {
     const std::string name = kv::name_of_database(db);
     RETURN_IF_ERROR(each_page_of(session, name, true, [&](const json::array& items) {
-      return items.empty() ? Status::success()
-                           : Status(Code::kPreconditionFailed,
-                                    "the database " + name +
-                                        " has keys too: choose one with --keyspace (default, db1, "
-                                        "...), or export all with --format resp");
+      if (!items.empty()) {
+        return Status(Code::kPreconditionFailed,
+                      "the database " + name +
+                          " has keys too: choose one with --keyspace (default, db1, "
+                          "...), or export all with --format resp");
+      }
+      return Status::success();
     }));
   }
   return Status::success();
 }
 
 Status export_json(Session& session, const ExportOutput& output, uint64_t& exported) {
-  RETURN_IF_ERROR(session.arguments().has("--keyspace") ? Status::success()
-                                                        : check_other_databases(session));
+  if (!session.arguments().has("--keyspace")) {
+    RETURN_IF_ERROR(check_other_databases(session));
+  }
   const std::string keyspace = session.arguments().value("--keyspace").value_or("");
   return each_page_of(session, keyspace, false, [&](const json::array& items) {
     std::string lines;
@@ -85,12 +88,18 @@ Status check_line(const json::object& entry) {
       return Status(Code::kInvalidArgument, "'" + name + "' must be " + expected);
     };
     if (std::ranges::count(kTexts, name) != 0) {
-      RETURN_IF_ERROR(value.is_string() ? Status() : wrong("a string"));
+      if (!value.is_string()) {
+        return wrong("a string");
+      }
     } else if (name == "version" || name == "expires_at_ms") {
       const bool is_positive = value.is_int64() && value.get_int64() > 0;
-      RETURN_IF_ERROR(is_positive || value.is_null() ? Status() : wrong("a positive integer"));
+      if (!is_positive && !value.is_null()) {
+        return wrong("a positive integer");
+      }
     } else if (name == "gone") {
-      RETURN_IF_ERROR(value == true ? Status() : wrong("true, or must be left out"));
+      if (value != true) {
+        return wrong("true, or must be left out");
+      }
     } else {
       return Status(Code::kInvalidArgument, "unknown field '" + name + "'");
     }
@@ -102,9 +111,10 @@ Status check_line(const json::object& entry) {
     return Status(Code::kInvalidArgument,
                   "give only one of 'value' and 'gone', and only one of 'ttl' and 'expires_at_ms'");
   }
-  return has_value || entry.contains("gone")
-             ? Status::success()
-             : Status(Code::kInvalidArgument, "the entry has no value");
+  if (!has_value && !entry.contains("gone")) {
+    return Status(Code::kInvalidArgument, "the entry has no value");
+  }
+  return Status::success();
 }
 
 // Checks the key, the base64 fields and the TTL of one line. The server would refuse invalid ones
@@ -123,9 +133,10 @@ Status check_values(const json::object& entry) {
     return Status(Code::kInvalidArgument, "an entry needs a key of 1 to " +
                                               std::to_string(limits::kKeyBytesMax) + " bytes");
   }
-  return entry.contains("ttl")
-             ? parse_span(get_bytes(entry, "ttl"), "'ttl'", {.min = Duration::millis(1)}).status()
-             : Status::success();
+  if (entry.contains("ttl")) {
+    return parse_span(get_bytes(entry, "ttl"), "'ttl'", {.min = Duration::millis(1)}).status();
+  }
+  return Status::success();
 }
 
 Status add_line(std::string_view line, Upload& upload) {
@@ -195,7 +206,10 @@ Exit kv_export(Session& session) {
   uint64_t exported = 0;
   const ExportOutput output = [&](std::string_view bytes) {
     session.print(to_file ? "" : bytes);
-    return to_file ? write_file(file->get(), bytes, arguments.words[0]) : Status::success();
+    if (!to_file) {
+      return Status::success();
+    }
+    return write_file(file->get(), bytes, arguments.words[0]);
   };
   const auto write = format == "json" ? export_json : export_resp;
   if (const Status status = write(session, output, exported); !status.ok()) {
@@ -205,8 +219,11 @@ Exit kv_export(Session& session) {
     if (const Status status = file->finish(); !status.ok()) {
       return session.fail(status);
     }
-    session.print(session.json() ? "{\"exported\":" + std::to_string(exported) + "}\n"
-                                 : "ok, " + std::to_string(exported) + " exported\n");
+    if (session.json()) {
+      session.print("{\"exported\":" + std::to_string(exported) + "}\n");
+    } else {
+      session.print("ok, " + std::to_string(exported) + " exported\n");
+    }
   }
   return Exit::kDone;
 }
@@ -234,13 +251,22 @@ Exit kv_import(Session& session) {
   const Status status = import_lines(*lines, upload);
   if (!status.ok()) {
     session.tell_done("stored", upload.stored());
-    return upload.stored() > 0 ? session.fail(status) : session.fail_input(status);
+    if (upload.stored() > 0) {
+      return session.fail(status);
+    }
+    return session.fail_input(status);
   }
   const std::string stored = std::to_string(upload.stored());
   const std::string ended = std::to_string(upload.ended());
-  const std::string left = upload.ended() == 0 ? "" : ", " + ended + " already expired";
-  session.print(session.json() ? "{\"stored\":" + stored + ",\"ended\":" + ended + "}\n"
-                               : "ok, " + stored + " stored" + left + "\n");
+  std::string left;
+  if (upload.ended() != 0) {
+    left = ", " + ended + " already expired";
+  }
+  if (session.json()) {
+    session.print("{\"stored\":" + stored + ",\"ended\":" + ended + "}\n");
+  } else {
+    session.print("ok, " + stored + " stored" + left + "\n");
+  }
   return Exit::kDone;
 }
 

@@ -59,7 +59,10 @@ Status Upload::add(const json::object& entry) {
   if (entry.contains("gone") || has_ended) {
     gone_keys_.insert(get_bytes(item, "key"));
     gone_.push_back(std::move(item));
-    return gone_.size() < limits::kBatchItemsMax ? Status::success() : finish();
+    if (gone_.size() < limits::kBatchItemsMax) {
+      return Status::success();
+    }
+    return finish();
   }
   if (gone_keys_.contains(get_bytes(item, "key"))) {
     // An earlier deletion of this key is still buffered. Send it now: finish() sends deletions
@@ -77,10 +80,16 @@ Status Upload::add(const json::object& entry) {
     const uint64_t left = std::min<uint64_t>(end - now, limits::kTtlMillisMax);
     item["ttl"] = std::to_string(left) + "ms";
   }
-  items_ += (items_.empty() ? "" : ",") + json::serialize(item);
+  if (!items_.empty()) {
+    items_ += ",";
+  }
+  items_ += json::serialize(item);
   ++items_count_;
   const bool is_full = items_.size() >= kBatchBytes || items_count_ == limits::kBatchItemsMax;
-  return is_full ? send_items() : Status::success();
+  if (!is_full) {
+    return Status::success();
+  }
+  return send_items();
 }
 
 Status Upload::send_items() {

@@ -31,7 +31,10 @@ uint64_t rank_of(std::string_view cursor) {
 }  // namespace
 
 const ReplyTree& ReplyTree::at(size_t index) const {
-  return index < items.size() ? items[index] : kNoReply;
+  if (index < items.size()) {
+    return items[index];
+  }
+  return kNoReply;
 }
 
 const ReplyTree& ReplyTree::field(std::string_view name) const {
@@ -53,9 +56,10 @@ bool take_reply(std::string_view& bytes, ReplyTree& reply) {
 
 std::optional<redis::Type> type_named(std::string_view name) {
   const auto at = std::find(redis::kTypeNames.begin(), redis::kTypeNames.end(), name);
-  return at == redis::kTypeNames.end()
-             ? std::nullopt
-             : std::optional(static_cast<redis::Type>(at - redis::kTypeNames.begin()));
+  if (at == redis::kTypeNames.end()) {
+    return std::nullopt;
+  }
+  return static_cast<redis::Type>(at - redis::kTypeNames.begin());
 }
 
 std::optional<EntryId> parse_entry_id(std::string_view text) {
@@ -63,7 +67,10 @@ std::optional<EntryId> parse_entry_id(std::string_view text) {
   EntryId id;
   const bool is_id = dash != std::string_view::npos && read_whole(text.substr(0, dash), id.first) &&
                      read_whole(text.substr(dash + 1), id.second);
-  return is_id ? std::optional(id) : std::nullopt;
+  if (!is_id) {
+    return std::nullopt;
+  }
+  return id;
 }
 
 std::string entry_id_behind(std::string_view text) {
@@ -116,8 +123,11 @@ std::vector<Strings> Paging::parse_page(const ReplyTree& reply) {
   } else if (elements.size() < limit) {
     cursor.clear();
   } else {
-    cursor = type == redis::Type::kStream ? entry_id_behind(elements.back().front())
-                                          : std::to_string(rank_of(cursor) + elements.size());
+    if (type == redis::Type::kStream) {
+      cursor = entry_id_behind(elements.back().front());
+    } else {
+      cursor = std::to_string(rank_of(cursor) + elements.size());
+    }
   }
   return elements;
 }

@@ -175,7 +175,10 @@ class VerbReader {
   }
   // Returns the first error in the request.
   [[nodiscard, gnu::noinline]] Status finish() {
-    return parse_status_.ok() ? source_->finish() : parse_status_;
+    if (!parse_status_.ok()) {
+      return parse_status_;
+    }
+    return source_->finish();
   }
 
  private:
@@ -407,9 +410,12 @@ void describe_query(const std::vector<verb::FieldInfo>& fields, BoundRoute& rout
       continue;
     }
     const In in = field.name == "key" ? In::kPath : In::kQuery;
-    const std::string_view type = field.type == verb::FieldType::kNumber ? "integer"
-                                  : field.type == verb::FieldType::kFlag ? "boolean"
-                                                                         : "string";
+    std::string_view type = "string";
+    if (field.type == verb::FieldType::kNumber) {
+      type = "integer";
+    } else if (field.type == verb::FieldType::kFlag) {
+      type = "boolean";
+    }
     route.parameters.push_back({field.name, in, type, field.rule->text});
     if (field.name == "if_present") {  // a conditional write also takes the ETag headers
       route.parameters.insert(route.parameters.end(), {kIfMatch, kIfNoneMatch});
@@ -450,7 +456,9 @@ void describe_route(const verb::VerbInfo& info, BoundRoute& route) {
   const verb::Verb& verb = info.verb;
   const verb::HttpRoute http = verb::http_route_of({}, info);
   for (const Method method : {Method::kGet, Method::kPut, Method::kPost, Method::kDelete}) {
-    route.text.method = name_of(method) == http.method ? method : route.text.method;
+    if (name_of(method) == http.method) {
+      route.text.method = method;
+    }
   }
   route.text.pattern = route.texts.emplace_back(http.pattern);
   route.text.group = kKvGroup;
@@ -485,11 +493,11 @@ Status check_no_body(const Request& request, const RouteText& text) {
     return Status::success();
   }
   const Result<boost::json::object> body = parse_object(request.body);
-  return body.ok() && body->empty()
-             ? Status::success()
-             : Status(
-                   Code::kInvalidArgument,
-                   "this route takes no body: pass its parameters in the query string (see /docs)");
+  if (!body.ok() || !body->empty()) {
+    return Status(Code::kInvalidArgument,
+                  "this route takes no body: pass its parameters in the query string (see /docs)");
+  }
+  return Status::success();
 }
 
 void run_route(kv::KeyspaceId keyspace, const BoundRoute& route, const Responder& responder) {
@@ -550,9 +558,10 @@ bool names_tag(std::string_view header, std::string_view tag) {
 // new TTL does not change that revision, but it changes the response, and so must change the tag.
 std::string tag_of(const kv::Item& item) {
   const std::string modified = std::to_string(item.modified.value());
-  return item.expires == Stamp::never()
-             ? "\"" + modified + "\""
-             : "\"" + modified + "-" + std::to_string(item.expires.millis()) + "\"";
+  if (item.expires == Stamp::never()) {
+    return "\"" + modified + "\"";
+  }
+  return "\"" + modified + "-" + std::to_string(item.expires.millis()) + "\"";
 }
 
 // True if the key's value is large, judging by the local replica. The replica may lag, so this is
@@ -1024,10 +1033,15 @@ class Commanding : public std::enable_shared_from_this<Commanding> {
     if (is_for_all && caller != nullptr && !caller->may(rights::kAdmin, place, "")) {
       return verb::not_permitted(*caller, is_setting ? "config set" : command->name, "");
     }
-    RETURN_IF_ERROR(is_setting ? Status() : kv::Api::permit(caller, keyspace_, *command, words));
-    const std::vector<GroupId> groups =
-        is_for_all ? api_.groups_of(keyspace_, {})
-                   : std::vector{api_.group_of(keyspace_, uses.empty() ? "" : uses[0].key)};
+    if (!is_setting) {
+      RETURN_IF_ERROR(kv::Api::permit(caller, keyspace_, *command, words));
+    }
+    std::vector<GroupId> groups;
+    if (is_for_all) {
+      groups = api_.groups_of(keyspace_, {});
+    } else {
+      groups = std::vector{api_.group_of(keyspace_, uses.empty() ? "" : uses[0].key)};
+    }
     for (const GroupId group : groups) {
       Share& share = shares_[group];
       redis::append_command(words, share.commands);
@@ -1054,7 +1068,11 @@ class Commanding : public std::enable_shared_from_this<Commanding> {
     // but deduplication requires the same command bytes.
     const Request& request = pending_->request;
     run.client = writing_.key.none() ? request.peer : std::string_view();
-    run.user = request.caller == nullptr ? std::string_view() : request.caller->name();
+    if (request.caller == nullptr) {
+      run.user = std::string_view();
+    } else {
+      run.user = request.caller->name();
+    }
     auto done = [self = shared_from_this()](const Result<kv::Ran>& ran,
                                             const state::Origin& origin) {
       self->handle_replies(ran, origin);

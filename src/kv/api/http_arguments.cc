@@ -71,8 +71,10 @@ std::optional<std::string_view> KvQuery::text(const Field& field) {
   }
   const auto text = request_.query_value(field.name);
   const auto coded = request_.query_value(std::string(field.name).append(kCoded));
-  return coded ? value_for(*this, decode_field(field.name, text.has_value(), *coded, texts_))
-               : text;
+  if (coded) {
+    return value_for(*this, decode_field(field.name, text.has_value(), *coded, texts_));
+  }
+  return text;
 }
 
 std::optional<uint64_t> KvQuery::number(const Field& field) {
@@ -92,12 +94,18 @@ std::optional<uint64_t> KvQuery::number(const Field& field) {
 
 std::optional<Duration> KvQuery::duration(const Field& field) {
   const auto text = request_.query_value(field.name);
-  return text ? value_for(*this, parse_duration(*text, field.name)) : std::nullopt;
+  if (!text) {
+    return std::nullopt;
+  }
+  return value_for(*this, parse_duration(*text, field.name));
 }
 
 std::optional<bool> KvQuery::flag(const Field& field) {
   const auto text = request_.query_value(field.name);
-  return text ? value_for(*this, parse_flag(*text, field.name)) : std::nullopt;
+  if (!text) {
+    return std::nullopt;
+  }
+  return value_for(*this, parse_flag(*text, field.name));
 }
 
 // ---- the body -----------------------------------------------------------------------------------
@@ -134,8 +142,10 @@ std::optional<std::string_view> KvBody::text(const Field& field) {
   const json::value* const value = find(field.name);
   if (value != nullptr && kv::takes_scalar(field.name)) {
     // An index compares numbers exactly, but the parser has rounded this one to a double.
-    return value->is_double() ? kv::find_field(json_, field.name).text
-                              : std::string_view(texts_.emplace_front(json::serialize(*value)));
+    if (value->is_double()) {
+      return kv::find_field(json_, field.name).text;
+    }
+    return std::string_view(texts_.emplace_front(json::serialize(*value)));
   }
   const auto text = string_of(value, field.name);
   if (kv::takes_bytes(field.name)) {
@@ -166,15 +176,17 @@ std::optional<uint64_t> KvBody::number(const Field& field) {
 }
 
 std::optional<Duration> KvBody::duration(const Field& field) {
-  return find(field.name) == nullptr
-             ? std::nullopt
-             : value_for(*this, duration_field(object_, field.name)).value_or(std::nullopt);
+  if (find(field.name) == nullptr) {
+    return std::nullopt;
+  }
+  return value_for(*this, duration_field(object_, field.name)).value_or(std::nullopt);
 }
 
 std::optional<bool> KvBody::flag(const Field& field) {
-  return find(field.name) == nullptr
-             ? std::nullopt
-             : value_for(*this, flag_field(object_, field.name)).value_or(std::nullopt);
+  if (find(field.name) == nullptr) {
+    return std::nullopt;
+  }
+  return value_for(*this, flag_field(object_, field.name)).value_or(std::nullopt);
 }
 
 void KvBody::list(const Field& field, UniqueFunction<void(FieldSource&)> each) {
@@ -206,7 +218,9 @@ Status KvBody::finish() {
     std::string names;
     for (const std::string_view each : known) {
       names.append(names.empty() ? "" : ", ").append(each);
-      names += kv::takes_bytes(each) ? ", " + std::string(each).append(kCoded) : "";
+      if (kv::takes_bytes(each)) {
+        names += ", " + std::string(each).append(kCoded);
+      }
     }
     return wrong("unknown field '" + std::string(name) + "'; known here: " + names);
   }
@@ -242,9 +256,12 @@ Status read_tags(const Request& request, kv::Condition& condition) {
   if (none_match && *none_match != "*") {
     return wrong("in a write, If-None-Match must be *");
   }
-  const Result<kv::Condition> tag = !match          ? kv::Condition{Kind::kAbsent}
-                                    : *match == "*" ? kv::Condition{Kind::kPresent}
-                                                    : tag_condition(*match);
+  Result<kv::Condition> tag = kv::Condition{Kind::kAbsent};
+  if (match == "*") {
+    tag = kv::Condition{Kind::kPresent};
+  } else if (match) {
+    tag = tag_condition(*match);
+  }
   RETURN_IF_ERROR(tag);
   const bool is_repeated = condition == *tag && tag->kind != Kind::kModified;
   if ((none_match && match) || (condition.kind != Kind::kNone && !is_repeated)) {

@@ -117,7 +117,9 @@ class WatchStream final : public EventStream<kv::Watches::Sink> {
         sent_ = 0;
       }
     }
-    sent_at_ = bytes > 0 || sent_at_ == Instant::never() ? now : sent_at_;
+    if (bytes > 0 || sent_at_ == Instant::never()) {
+      sent_at_ = now;
+    }
     // A client that has stopped reading keeps its queued large changes in memory. Disconnect it if
     // that memory runs out. On reconnecting, it resumes after the last change that it got in full.
     const bool is_stuck = !large_.has_room() && now - sent_at_ >= listener::kStuckTime;
@@ -147,7 +149,9 @@ class WatchStream final : public EventStream<kv::Watches::Sink> {
   // feeds, so a server-sent event needs no escaping: it is just a prefix, the JSON and a suffix.
   void send_large(std::string_view type, const LargeChanges::Text& json, const std::string& end) {
     constexpr std::string_view kEventEnds = "\n\n";
-    sent_at_ = pieces_.empty() ? Instant::never() : sent_at_;
+    if (pieces_.empty()) {
+      sent_at_ = Instant::never();
+    }
     if (events_) {
       std::string begin = sse_event(type, cursor(), "");
       begin.resize(begin.size() - kEventEnds.size());

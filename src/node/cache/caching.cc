@@ -126,8 +126,11 @@ void Caching::on_fetched(coherence::Holder::RequestId request, const Status& sta
   coherence::Holder::Filled filled;
   {
     const coherence::Exclusive held(settings_.exclusion);
-    filled = fill.ok() ? holder_.filled(request, origin.node, *fill, answer, ports_.now())
-                       : holder_.failed(request);
+    if (fill.ok()) {
+      filled = holder_.filled(request, origin.node, *fill, answer, ports_.now());
+    } else {
+      filled = holder_.failed(request);
+    }
   }
   const auto tell = [&](coherence::Holder::ReaderId id, const Status& said,
                         std::string_view found) {
@@ -141,9 +144,11 @@ void Caching::on_fetched(coherence::Holder::RequestId request, const Status& sta
     if (readers_.at(id).deadline > now) {
       ask(id);
     } else {
-      tell(id,
-           outcome.ok() ? Status(Code::kTimeout, "no response from the leader in time") : outcome,
-           {});
+      if (outcome.ok()) {
+        tell(id, Status(Code::kTimeout, "no response from the leader in time"), {});
+      } else {
+        tell(id, outcome, {});
+      }
     }
   }
   for (const coherence::Holder::ReaderId id : filled.served) {

@@ -214,11 +214,12 @@ bool HomeCalls::try_change(GroupId id, Waiting& waiting, Instant now) {
   if (readiness == HomeStore::Readiness::kReady && home_.watches(id)) {
     if (!waiting.is_open) {
       waiting.is_open = true;
-      waiting.ticket =
-          request.sweeps()
-              ? home_.begin_write(id, {.everything = true}, now)
-              : home_.begin_write(
-                    id, {.lines = {coherence::line_of_key(request.region, request.key)}}, now);
+      if (request.sweeps()) {
+        waiting.ticket = home_.begin_write(id, {.everything = true}, now);
+      } else {
+        waiting.ticket = home_.begin_write(
+            id, {.lines = {coherence::line_of_key(request.region, request.key)}}, now);
+      }
     }
     if (!home_.may_propose(id, waiting.ticket, now)) {
       return false;

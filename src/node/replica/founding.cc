@@ -54,7 +54,12 @@ void Founding::tick(Instant now) {
 }
 
 std::string Founding::stage() const {
-  const Stage stage = has_lived_ ? Stage::kLived : has_founded() ? Stage::kFounded : Stage::kNew;
+  Stage stage = Stage::kNew;
+  if (has_lived_) {
+    stage = Stage::kLived;
+  } else if (has_founded()) {
+    stage = Stage::kFounded;
+  }
   std::string bytes;
   Writer writer(bytes);
   writer.u8(static_cast<uint8_t>(stage));

@@ -262,7 +262,10 @@ Instant Group::next_tick(Instant now) const {
   // The interval is counted from the last tick and not from now. This function is called after each
   // piece of work, so steady traffic would otherwise postpone the tick for ever.
   const Instant next = std::min(raft().deadline(), ticked_at_ + kTickEvery);
-  return leads() ? std::min(next, expiry_.next_check(now, kTickEvery)) : next;
+  if (leads()) {
+    return std::min(next, expiry_.next_check(now, kTickEvery));
+  }
+  return next;
 }
 
 // Returns true if the group needs periodic ticks, because it is active or has background work. For
@@ -447,8 +450,11 @@ void Group::fetch_ahead(int step) {
   if (step == kFetchToApply + 1) {
     state::fetch_ahead(payload.data(), std::min(payload.size(), kPayloadAheadBytes));
   }
-  fetch_hint_ =
-      state_.is_occupied() ? 0 : machine().prefetch(step - kFetchToApply, payload, fetch_hint_);
+  if (state_.is_occupied()) {
+    fetch_hint_ = 0;
+  } else {
+    fetch_hint_ = machine().prefetch(step - kFetchToApply, payload, fetch_hint_);
+  }
 }
 
 // Applies committed entries for a limited time. Returns true if entries are left that can be
@@ -621,8 +627,11 @@ void Group::halt_after_crashes(const raft::Entry& entry) {
     why += " (" + context_.options.name_of_command(command) + ")";
   }
   const Result<std::string> saved = context_.options.save_command(suspect, command);
-  why += saved.ok() ? "; the command is saved in the file " + *saved + " in the data directory"
-                    : "; cannot save the command: " + saved.status().message();
+  if (saved.ok()) {
+    why += "; the command is saved in the file " + *saved + " in the data directory";
+  } else {
+    why += "; cannot save the command: " + saved.status().message();
+  }
   if (const Status status = check_never_completed(suspect); !status.ok()) {
     why += ". It cannot be skipped, because this node " + status.message();
   } else {
@@ -743,7 +752,9 @@ bool StateCheck::is_due(Index applied) {
   if (applied.none() || (applied == told_ && repeats_ == 0)) {
     return false;
   }
-  repeats_ -= applied == told_ ? 1 : 0;
+  if (applied == told_) {
+    --repeats_;
+  }
   told_ = applied;
   return true;
 }

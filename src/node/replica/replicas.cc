@@ -348,10 +348,14 @@ void Replicas::send_state_marks() {
   marks_at_ = context_.now + kMarksEvery;
   const auto round = static_cast<size_t>(context_.now.nanos() / kMarksEvery.nanos());
   for (Slot& slot : slots_) {
-    const std::optional<StateMark> mark =
-        slot.group == nullptr ? std::nullopt : slot.group->state_mark();
-    const std::vector<raft::PeerView> peers =
-        mark.has_value() ? slot.group->raft().peers() : std::vector<raft::PeerView>();
+    std::optional<StateMark> mark;
+    if (slot.group != nullptr) {
+      mark = slot.group->state_mark();
+    }
+    std::vector<raft::PeerView> peers;
+    if (mark.has_value()) {
+      peers = slot.group->raft().peers();
+    }
     if (peers.empty()) {
       continue;
     }
@@ -359,8 +363,12 @@ void Replicas::send_state_marks() {
     size_t voters = 1;  // including the leader
     size_t others = 1;  // usable voters other than `next`, including the leader
     for (const raft::PeerView& peer : peers) {
-      voters += peer.learner ? 0 : 1;
-      others += !peer.learner && peer.active && !peer.doubted && peer.node != next.node ? 1 : 0;
+      if (!peer.learner) {
+        ++voters;
+      }
+      if (!peer.learner && peer.active && !peer.doubted && peer.node != next.node) {
+        ++others;
+      }
     }
     if (next.learner || others > voters / 2) {
       parts_.outboxes.ordered().add(next.node, slot.group->id(), rpc::ItemKind::kState,
@@ -405,7 +413,9 @@ void Replicas::on_group_changed(Group& group) {
   // has really changed before counting a leader change.
   if (const NodeId leader = group.raft().leader(); !leader.none()) {
     const NodeId before = std::exchange(slots_[group.id().value()].leader, leader);
-    context_.counters.leader_changes += !before.none() && before != leader ? 1 : 0;
+    if (!before.none() && before != leader) {
+      ++context_.counters.leader_changes;
+    }
   }
   retime(group);
   parts_.host.on_role_changed(group.id());
@@ -447,7 +457,10 @@ NodeId Replicas::successor_in(const Group& group, const IsSuitable& is_suitable)
       best = peer;
     }
   }
-  return best.has_value() ? best->node : NodeId();
+  if (!best.has_value()) {
+    return NodeId();
+  }
+  return best->node;
 }
 
 void Replicas::give_up_leadership() {
@@ -548,7 +561,9 @@ constexpr const char* kLossAccepted = "accept-loss";
 Term term_at(const wal::RecoveredGroup& log, Index index) {
   Term term;
   for (const wal::TermRun& run : log.terms) {
-    term = run.first <= index ? run.term : term;
+    if (run.first <= index) {
+      term = run.term;
+    }
   }
   return term;
 }
@@ -603,9 +618,10 @@ bool is_only_member(const Group* group, NodeId node) {
 // True if this node is the group's only voter. No other node is then guaranteed to have the log,
 // because learners may lag.
 bool is_only_voter(const raft::Config& config, const Options& options) {
-  return config.voters.empty()
-             ? options.initial.size() == 1
-             : config.voters == std::vector<NodeId>{options.id} && !config.joint();
+  if (config.voters.empty()) {
+    return options.initial.size() == 1;
+  }
+  return config.voters == std::vector<NodeId>{options.id} && !config.joint();
 }
 
 // Like is_only_voter() above, for a group that is not loaded yet. It uses the newest configuration
@@ -674,9 +690,14 @@ Status explained(const Status& refused, GroupId id, env::Disk& disk, const std::
     return refused;
   }
   const std::string last = load_program(disk);
-  const std::string writer = last.empty()      ? "another version"
-                             : last == program ? "another build of version " + last
-                                               : "version " + last;
+  std::string writer;
+  if (last.empty()) {
+    writer = "another version";
+  } else if (last == program) {
+    writer = "another build of version " + last;
+  } else {
+    writer = "version " + last;
+  }
   return refused.saying("the data of group " + std::to_string(id.value()) + " was written by " +
                         writer + " and this version cannot read it (" + refused.message() +
                         "). The file is not damaged, and nothing was changed: start the "
@@ -750,7 +771,10 @@ Status Loader::load_groups(std::vector<wal::RecoveredGroup> recovered) {
       suspects.push_back(id);
     }
     if ((replica.suspect() || replica.has_holes()) && is_only_voter(replica.config(), options_)) {
-      stuck += (stuck.empty() ? "" : ", ") + std::to_string(id.value());
+      if (!stuck.empty()) {
+        stuck += ", ";
+      }
+      stuck += std::to_string(id.value());
     }
   }
   if (!stuck.empty()) {

@@ -107,13 +107,19 @@ class Replicas final : public Founding::Site, public Group::Owner {
 
   // ---- views ------------------------------------------------------------------------------------
   [[nodiscard]] Group* find(GroupId id) const {
-    return id.value() < slots_.size() ? slots_[id.value()].group.get() : nullptr;
+    if (id.value() >= slots_.size()) {
+      return nullptr;
+    }
+    return slots_[id.value()].group.get();
   }
   // Like find() above, but only for the replica with the unique number `birth`. Returns null if
   // that replica was destroyed, even if the group has a newer replica here.
   [[nodiscard]] Group* find(GroupId id, uint64_t birth) const {
     const Slot& slot = slots_[id.value()];
-    return slot.birth == birth ? slot.group.get() : nullptr;
+    if (slot.birth != birth) {
+      return nullptr;
+    }
+    return slot.group.get();
   }
   template <class Visit>
   void for_each(const Visit& visit) {
@@ -129,7 +135,10 @@ class Replicas final : public Founding::Site, public Group::Owner {
   // The term in which this node leads the group, or zero if it does not.
   [[nodiscard]] Term term_led(GroupId id) const {
     const Group* const here = find(id);
-    return here != nullptr && here->leads() ? here->raft().term() : Term();
+    if (here == nullptr || !here->leads()) {
+      return Term();
+    }
+    return here->raft().term();
   }
   // The groups whose local replica has stopped applying its log after an error, with the reason.
   [[nodiscard]] const std::map<GroupId, std::string>& halted() const { return halted_; }

@@ -173,7 +173,10 @@ void SnapshotTaker::step() {
     storage_.backlog().on_snapshot_written(chunk_.size(), now);
     chunk_.clear();
     if (more) {
-      const Duration pause = storage_.backlog().is_any_behind() ? Duration() : now - begin;
+      Duration pause;
+      if (!storage_.backlog().is_any_behind()) {
+        pause = now - begin;
+      }
       context_.timer.start(now + pause, [this, alive, run] {
         if (*alive && run == run_) {
           step();

@@ -138,7 +138,9 @@ void Turns::apply_committed() {
       mark_dirty(*group);
       continue;
     }
-    followed -= group->leads() ? 0 : 1;
+    if (!group->leads()) {
+      --followed;
+    }
     const Index applied = group->applied();
     if (group->apply_committed(context_.now)) {
       mark_dirty(*group);

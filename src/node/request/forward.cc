@@ -71,9 +71,11 @@ void put_in_doubt(Forwarded& request) {
     const Code code = status.code();
     const bool nothing_done = code == Code::kUnavailable || code == Code::kNotLeader ||
                               code == Code::kTimeout || code == Code::kResourceExhausted;
-    done(nothing_done ? Status(Code::kUnknownOutcome, "no response from the leader in time")
-                      : status,
-         answer, origin);
+    if (nothing_done) {
+      done(Status(Code::kUnknownOutcome, "no response from the leader in time"), answer, origin);
+    } else {
+      done(status, answer, origin);
+    }
   };
 }
 
@@ -222,7 +224,10 @@ std::string encode_question(std::string_view question) {
 std::optional<std::string_view> decode_question(std::string_view bytes) {
   Reader reader(bytes);
   const bool is_question = reader.u8() == kForwardVersion && reader.u8() == kQuestion;
-  return is_question ? std::optional(reader.rest()) : std::nullopt;
+  if (!is_question) {
+    return std::nullopt;
+  }
+  return reader.rest();
 }
 
 NodeId Targets::of(const Forwarded& request) {
@@ -244,7 +249,10 @@ NodeId Targets::of(const Forwarded& request) {
   // No leader is known, so each attempt tries the next replica.
   std::vector<NodeId> holders = routes_.holders_of(request.group);
   std::erase(holders, self_);
-  return holders.empty() ? NodeId() : holders[request.attempts % holders.size()];
+  if (holders.empty()) {
+    return NodeId();
+  }
+  return holders[request.attempts % holders.size()];
 }
 
 // A leader hint that names this node must be stale, or this node would not be forwarding. Such a
@@ -504,7 +512,10 @@ void Forwarder::maintain_line(GroupId group, Instant now) {
 Duration Forwarder::retry_timeout(GroupId group, const Line& line) {
   const NodeId leader = routes_.leader_of(group);
   const bool is_astray = !line.guessed.none() && !leader.none() && leader != line.guessed;
-  return is_astray ? kStrayTimeout + routes_.round_trip() : probe_timeout(routes_);
+  if (is_astray) {
+    return kStrayTimeout + routes_.round_trip();
+  }
+  return probe_timeout(routes_);
 }
 
 bool Forwarder::is_probe(const Forwarded& request) const {
@@ -663,8 +674,12 @@ void Repeater::doubt(uint32_t number, bool is_target_lost) {
   targets_.forget(request.group);
   request.in_doubt = true;
   slot.attempt = 0;
-  slot.generation += MUTANT(repeats_are_new_commands) ? 1 : 0;
-  slot.leaders_lost += is_target_lost ? 1 : 0;
+  if (MUTANT(repeats_are_new_commands)) {
+    ++slot.generation;
+  }
+  if (is_target_lost) {
+    ++slot.leaders_lost;
+  }
   if (slot.leaders_lost > 1 && registry_.has(request.service) &&
       registry_.empty(request.service)
               .effort_of(state::without_stand_in(state::without_routing(request.body))) ==

@@ -128,7 +128,10 @@ uint64_t Pacer::work_of(const state::Query& query, state::Done& done) {
     }
   }
   const state::LocalRead here = host_.peek(query.group, query.service, is_search);
-  return here.machine ? costs->read_by(query.body, *here.machine, here.now) : 0;
+  if (!here.machine) {
+    return 0;
+  }
+  return costs->read_by(query.body, *here.machine, here.now);
 }
 
 // Returns the keys that the command touches, so that it does not overtake a throttled command on

@@ -117,7 +117,9 @@ Group* Requests::taker_of(const state::Command& command) const {
 }
 
 void Requests::forward(std::unique_ptr<Forwarded> command) {
-  context_.counters.forwarded += command->asked_by.none() ? 1 : 0;
+  if (command->asked_by.none()) {
+    ++context_.counters.forwarded;
+  }
   watch_for_timeout(*command);
   if (command->session == state::kOwnSession) {
     repeater_.start(std::move(command));
@@ -246,7 +248,10 @@ state::LocalRead Requests::read_here(GroupId id, state::ServiceId service, state
 
 state::LocalRead Requests::peek(GroupId id, state::ServiceId service, bool must_rest) {
   Group* const here = replicas_.find(id);
-  return here == nullptr ? state::LocalRead{} : here->state().peek(service, must_rest);
+  if (here == nullptr) {
+    return state::LocalRead{};
+  }
+  return here->state().peek(service, must_rest);
 }
 
 // Downgrades a read to eventual consistency if Options::minority_reads allows it and the group has
@@ -261,7 +266,10 @@ state::ReadMode Requests::mode_of(GroupId id, state::ServiceId service,
   const auto since = replicas_.leaderless().find(id);
   const bool is_cut_off = since != replicas_.leaderless().end() && since->second != Instant() &&
                           context_.now - since->second >= kElectionsTake + round_trip() * 8;
-  return is_cut_off ? state::ReadMode{state::Consistency::kEventual, {}} : asked;
+  if (is_cut_off) {
+    return state::ReadMode{state::Consistency::kEventual, {}};
+  }
+  return asked;
 }
 
 bool Requests::serve_here(Forwarded& request) {
@@ -334,7 +342,10 @@ void Requests::overtake(GroupId id) {
 
 NodeId Requests::leader_of(GroupId id) {
   const Group* const here = replicas_.find(id);
-  return here == nullptr ? NodeId() : here->raft().leader();
+  if (here == nullptr) {
+    return NodeId();
+  }
+  return here->raft().leader();
 }
 
 std::vector<NodeId> Requests::holders_of(GroupId id) {
@@ -351,17 +362,25 @@ std::vector<NodeId> Requests::holders_of(GroupId id) {
       holders.push_back(node);
     }
   }
-  return holders.empty() && !founding_.is_pending() ? peers_.all() : holders;
+  if (holders.empty() && !founding_.is_pending()) {
+    return peers_.all();
+  }
+  return holders;
 }
 
 // Chooses a node for a read that accepts stale data. Returns the nearest live peer that has a
 // replica of the group and less than half the leader's round trip time, or zero if there is none.
 // Assumes that holders_of() lists the leader first.
 NodeId Requests::nearer_holder_of(GroupId id) {
-  const std::vector<NodeId> holders =
-      round_trip() > Duration() ? holders_of(id) : std::vector<NodeId>();
+  std::vector<NodeId> holders;
+  if (round_trip() > Duration()) {
+    holders = holders_of(id);
+  }
   NodeId nearest;
-  Duration limit = holders.empty() ? Duration() : peers_.distances().followed(holders.front()) / 2;
+  Duration limit;
+  if (!holders.empty()) {
+    limit = peers_.distances().followed(holders.front()) / 2;
+  }
   for (const NodeId holder : holders) {
     if (holder != context_.options.id && peer_alive(holder) &&
         peers_.distances().followed(holder) < limit) {
@@ -411,9 +430,10 @@ void Requests::ask(NodeId peer, std::string_view question, Duration timeout, Tol
 
 void Requests::on_call(NodeId from, std::string_view bytes, rpc::Calls::Answer answer) {
   if (const std::optional<std::string_view> question = decode_question(bytes)) {
-    const Status status =
-        answerer_ ? Status()
-                  : Status(Code::kUnavailable, "this node has no handler for the request");
+    Status status;
+    if (!answerer_) {
+      status = Status(Code::kUnavailable, "this node has no handler for the request");
+    }
     const std::string told = answerer_ ? answerer_(*question) : "";
     answer(encode_answer({status, {}, {}, told}));
     return;

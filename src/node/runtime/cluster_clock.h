@@ -63,7 +63,10 @@ class ClusterClock final : public env::Clock {
   // Returns the offset to save for a restart: the cluster time minus the monotonic time. Returns
   // nothing if the node has no cluster time yet.
   [[nodiscard]] std::optional<Duration> kept() const {
-    return settled_ ? std::optional(steady_.offset()) : std::nullopt;
+    if (!settled_) {
+      return std::nullopt;
+    }
+    return steady_.offset();
   }
   // Continues the cluster time after a restart, from the saved result of kept(). Must be called
   // before wall().

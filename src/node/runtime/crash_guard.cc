@@ -19,7 +19,10 @@ thread_local const CrashGuard* volatile guard_in_scope = nullptr;
 thread_local volatile uint64_t index_in_scope = 0;
 
 CrashFile::Record* crash_record_of(GroupId id, CrashFile* file) {
-  return file == nullptr || id.value() >= file->groups.size() ? nullptr : &file->groups[id.value()];
+  if (file == nullptr || id.value() >= file->groups.size()) {
+    return nullptr;
+  }
+  return &file->groups[id.value()];
 }
 
 }  // namespace

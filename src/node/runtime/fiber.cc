@@ -56,7 +56,10 @@ std::unique_ptr<Fiber> Fiber::make() {
     return nullptr;
   }
   std::unique_ptr<Fiber> fiber(new Fiber(static_cast<char*>(memory)));
-  return mprotect(memory, kGuardBytes, PROT_NONE) == 0 ? std::move(fiber) : nullptr;
+  if (mprotect(memory, kGuardBytes, PROT_NONE) != 0) {
+    return nullptr;
+  }
+  return fiber;
 }
 
 Fiber::Fiber(char* memory) : memory_(memory) {

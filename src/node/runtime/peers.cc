@@ -106,7 +106,9 @@ bool Peers::on_heartbeat(NodeId from, std::string_view bytes, bool has_lived) {
     on_report(from, bytes);
   }
   const rpc::Heard heard = liveness_.on_beat(from, bytes, context_.now);
-  context_.counters.messages_bad += heard == rpc::Heard::kMalformed ? 1 : 0;
+  if (heard == rpc::Heard::kMalformed) {
+    ++context_.counters.messages_bad;
+  }
   return heard == rpc::Heard::kReturned || heard == rpc::Heard::kRestarted;
 }
 
@@ -137,7 +139,10 @@ NodeReport Peers::report_of(NodeId node) const {
     return own_report_;
   }
   const auto found = reports_.find(node);
-  return found == reports_.end() ? NodeReport() : found->second;
+  if (found == reports_.end()) {
+    return NodeReport();
+  }
+  return found->second;
 }
 
 bool Peers::has_live_peer_with(NodeReport::Timestamps timestamps) const {
@@ -159,7 +164,9 @@ uint64_t Peers::lowest_write_rate(const raft::Config& members) const {
 
 bool Peers::on_timing(NodeId from, std::string_view bytes) {
   const rpc::Distances::Change change = distances_.on_item(from, bytes, context_.now);
-  context_.counters.messages_bad += change == rpc::Distances::Change::kMalformed ? 1 : 0;
+  if (change == rpc::Distances::Change::kMalformed) {
+    ++context_.counters.messages_bad;
+  }
   if (change != rpc::Distances::Change::kChanged) {
     return false;
   }

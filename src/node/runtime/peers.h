@@ -40,7 +40,10 @@ class PeerOutboxes {
   // Returns the outbox for a short message whose order does not matter. If much data is queued for
   // the peer, that is the express outbox, which overtakes this data.
   [[nodiscard]] rpc::Outbox& fastest_to(NodeId peer) {
-    return net_.queued_bytes(peer) > limits::kFrameBytesTarget ? express_ : ordered_;
+    if (net_.queued_bytes(peer) > limits::kFrameBytesTarget) {
+      return express_;
+    }
+    return ordered_;
   }
 
   // The send() functions only queue a Raft message. flush() sends all queued messages for one peer
@@ -184,13 +187,19 @@ class Peers {
   // Returns the limit on a group's write rate in bytes per second: the lowest that any of its live
   // voters has reported. Zero means no limit.
   [[nodiscard]] uint64_t write_rate_max(const raft::Config& members) const {
-    return is_any_rate_limited_ ? lowest_write_rate(members) : 0;
+    if (!is_any_rate_limited_) {
+      return 0;
+    }
+    return lowest_write_rate(members);
   }
   [[nodiscard]] bool has_live_peer_with(NodeReport::Timestamps timestamps) const;
   // Returns the newest data format (format level) that a node supports, according to its last
   // heartbeat, or 0 if no heartbeat has arrived.
   [[nodiscard]] uint8_t level_of(NodeId node) const {
-    return node == context_.options.id ? level_ : liveness_.level_of(node);
+    if (node == context_.options.id) {
+      return level_;
+    }
+    return liveness_.level_of(node);
   }
   [[nodiscard]] raft::Timing timing_of(const raft::Config& members, bool leads) const;
 

@@ -58,7 +58,9 @@ void Ticks::arm(bool is_idle) {
 bool Ticks::begin() {
   stall_seen_ = context_.now - ticked_at_ > kStall && !stall_seen_;
   ticked_at_ = context_.now;
-  context_.counters.stalls += stall_seen_ ? 1 : 0;
+  if (stall_seen_) {
+    ++context_.counters.stalls;
+  }
   return !stall_seen_;
 }
 

@@ -88,7 +88,10 @@ Instant Expiry::next_check(Instant now, Duration within) const {
     return Instant::never();
   }
   const Stamp time = state_.time_at(now);
-  return next_ < time + within ? std::max(again_, now + (next_ - time)) : Instant::never();
+  if (next_ >= time + within) {
+    return Instant::never();
+  }
+  return std::max(again_, now + (next_ - time));
 }
 
 }  // namespace quorate::node

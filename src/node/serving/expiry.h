@@ -83,7 +83,10 @@ class Expiry {
   // True if the leader should look for expired data now: either the next deadline has passed, or
   // the state machine has changed, so that the next deadline is unknown.
   [[nodiscard]] bool wants_check(Instant now) const {
-    return is_known_ ? is_due(now) : may_check(now);
+    if (is_known_) {
+      return is_due(now);
+    }
+    return may_check(now);
   }
   // Returns the time of the next expiry check, or never() if nothing expires by now + `within`.
   [[nodiscard]] Instant next_check(Instant now, Duration within) const;

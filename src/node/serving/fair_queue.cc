@@ -35,9 +35,10 @@ void FairQueue::Flows::charge(uint32_t flow, Duration time) {
 
 Duration FairQueue::Flows::ahead(uint32_t flow) const {
   const auto found = flows_.find(flow);
-  return found == flows_.end()
-             ? Duration()
-             : std::max(found->second.finish + found->second.estimate, clock_) - clock_;
+  if (found == flows_.end()) {
+    return Duration();
+  }
+  return std::max(found->second.finish + found->second.estimate, clock_) - clock_;
 }
 
 }  // namespace quorate::node

@@ -198,7 +198,10 @@ void Proposals::refuse_calls_of(uint32_t script) {
 }
 
 Proposals::Rank Proposals::rank_of(const Pending& pending) const {
-  return pending.is_speculative() ? Rank(fair_queue_.rank_of(*pending.sender)) : std::nullopt;
+  if (!pending.is_speculative()) {
+    return std::nullopt;
+  }
+  return Rank(fair_queue_.rank_of(*pending.sender));
 }
 
 std::pair<Proposals::Rank, Proposals::Rank> Proposals::ranks_of(const Batch& batch) const {
@@ -289,7 +292,9 @@ void Proposals::give_back(Batch batch, TakeBack& take_back) {
 
 void Proposals::give_back(state::BatchCommand command, Pending& pending, TakeBack& take_back) {
   --pending_;
-  command.session = pending.is_own ? state::kOwnSession : command.session;
+  if (pending.is_own) {
+    command.session = state::kOwnSession;
+  }
   take_back(command, std::move(pending.done), pending.deadline);
 }
 
@@ -410,7 +415,9 @@ Duration Proposals::sweep_batches(Instant now, bool is_speculating) {
     if (std::any_of(full_[i].commands.begin(), full_[i].commands.end(), is_late)) {
       Batch gone = split(full_[i], [&](size_t, const Pending& one) { return is_late(one); });
       std::move(gone.commands.begin(), gone.commands.end(), std::back_inserter(late));
-      batches_taken_ += i == 0 ? 1 : 0;
+      if (i == 0) {
+        ++batches_taken_;
+      }
     }
   }
   // Later commands must still join the open batch. Otherwise a client with short timeouts would

@@ -54,7 +54,10 @@ class Proposals {
   // whether to wait for a larger batch. If a batch already accepts no more commands, returns
   // limits::kRequestBytesMax.
   [[nodiscard]] size_t batch_bytes() const {
-    return full_.empty() ? batch_.bytes() : limits::kRequestBytesMax;
+    if (full_.empty()) {
+      return batch_.bytes();
+    }
+    return limits::kRequestBytesMax;
   }
   [[nodiscard]] size_t pending() const { return pending_; }
 
@@ -63,7 +66,10 @@ class Proposals {
   // Returns true if the oldest batch contains a command, such as a script, that the leader must
   // execute speculatively before it is logged.
   [[nodiscard]] bool next_is_speculative() const {
-    return full_.empty() ? open_is_speculative_ : full_.front().is_speculative;
+    if (full_.empty()) {
+      return open_is_speculative_;
+    }
+    return full_.front().is_speculative;
   }
   // Splits the oldest batch after its first `count` commands. REQUIRES: next_batch() was called.
   void cut_next(size_t count);

@@ -32,7 +32,10 @@ std::optional<Duration> Queries::staleness_for(state::ReadMode mode, Instant now
   if (!state_.is_whole() || (state_.is_in_entry() && mode.consistency != Consistency::kEventual)) {
     return std::nullopt;
   }
-  const std::optional<Index> point = log_.leads() ? log_.raft().lease_read(now) : std::nullopt;
+  std::optional<Index> point;
+  if (log_.leads()) {
+    point = log_.raft().lease_read(now);
+  }
   if (point.has_value() && *point <= state_.applied()) {
     return Duration();
   }
@@ -183,8 +186,11 @@ void Queries::sort_backlog(std::vector<WaitingRead>& reads) {
   std::map<uint32_t, std::vector<WaitingRead>> flows;
   for (WaitingRead& read : reads) {
     if (!read.flow.has_value()) {
-      read.flow =
-          read.user != 0 ? read.user : context_.options.flow_of_query(read.service, read.body);
+      if (read.user != 0) {
+        read.flow = read.user;
+      } else {
+        read.flow = context_.options.flow_of_query(read.service, read.body);
+      }
     }
     flows[*read.flow].push_back(std::move(read));
   }

@@ -75,7 +75,9 @@ bool Speculation::run_speculative(state::BatchCommand command, size_t ordinal) {
   command_ends_ = Instant::never();
   times_.resize(ordinal);
   times_.push_back(clock_.now() - now);
-  counters_.speculations_stopped += std::exchange(is_stopped_, false) ? 1 : 0;
+  if (std::exchange(is_stopped_, false)) {
+    ++counters_.speculations_stopped;
+  }
   if (writer_.empty() && !result.changes) {
     answer_bytes_ += result.answer.size();
     answers_.push_back(std::move(result.answer));

@@ -39,7 +39,10 @@ std::optional<TimedOutRequest> decode_timeout_query(std::string_view query, Inst
   }
   const TimedOutRequest request{now - Duration::millis(reader.u32()), reader.boolean(),
                                 reader.u32()};
-  return reader.done() ? std::optional(request) : std::nullopt;
+  if (!reader.done()) {
+    return std::nullopt;
+  }
+  return request;
 }
 
 void UserTimes::add(uint32_t user, Duration time, Instant now) {
@@ -59,7 +62,9 @@ bool UserTimes::is_heavy(uint32_t user, Instant now) const {
   Duration sum;
   for (const Sample& sample : samples_) {
     const Duration window = sample.time >= kHeavyTime ? kEndlessWindow : kUsageWindow;
-    sum = sample.user == user && now - sample.at < window ? sum + sample.time : sum;
+    if (sample.user == user && now - sample.at < window) {
+      sum = sum + sample.time;
+    }
   }
   return sum >= kHeavyTime;
 }
@@ -67,7 +72,9 @@ bool UserTimes::is_heavy(uint32_t user, Instant now) const {
 bool UserTimes::are_others_heavy(uint32_t user, Instant now) const {
   Duration sum;
   for (const Sample& sample : samples_) {
-    sum = sample.user != user && now - sample.at < kUsageWindow ? sum + sample.time : sum;
+    if (sample.user != user && now - sample.at < kUsageWindow) {
+      sum = sum + sample.time;
+    }
   }
   return sum >= kHeavyTime;
 }

@@ -106,7 +106,10 @@ const raft::Entry* GroupLog::read_back(Index next, Instant now) {
   }
   replay_.clear();
   std::transform(records->rbegin(), records->rend(), std::back_inserter(replay_), entry_of);
-  return replay_.empty() ? nullptr : &replay_.back();
+  if (replay_.empty()) {
+    return nullptr;
+  }
+  return &replay_.back();
 }
 
 Result<raft::Entries> GroupLog::read_range(Index first, Index last, Instant now) {
@@ -116,7 +119,9 @@ Result<raft::Entries> GroupLog::read_range(Index first, Index last, Instant now)
   // read.
   for (size_t bytes = 0; first + entries.size() <= last;) {
     const raft::Entry* const cached = raft_.entry_at(first + entries.size());
-    bytes += cached == nullptr ? 0 : sizeof(*cached) + cached->payload.size();
+    if (cached != nullptr) {
+      bytes += sizeof(*cached) + cached->payload.size();
+    }
     if (cached == nullptr || (bytes > kReadBytes && !entries.empty())) {
       break;
     }

@@ -66,8 +66,10 @@ class GroupLog {
   // ---- reading for the machine ------------------------------------------------------------------
   // The entry to apply next, or null if it is not in memory. It is valid until the log changes.
   [[nodiscard]] const raft::Entry* find(Index next) const {
-    return !replay_.empty() && replay_.back().index == next ? &replay_.back()
-                                                            : raft_.entry_at(next);
+    if (!replay_.empty() && replay_.back().index == next) {
+      return &replay_.back();
+    }
+    return raft_.entry_at(next);
   }
   // Reads entry `next` and some committed entries after it from the WAL. Returns null on failure.
   [[nodiscard]] const raft::Entry* read_back(Index next, Instant now);

@@ -76,9 +76,10 @@ uint64_t LogRetention::retained_bytes() const {
 uint64_t LogRetention::live_bytes_of(GroupId group) const {
   const uint64_t bytes = wal_.bytes_of(group);
   const auto found = groups_.find(group);
-  return found == groups_.end() || bytes == UINT64_MAX
-             ? bytes
-             : bytes - std::min(bytes, found->second.bytes);
+  if (found == groups_.end() || bytes == UINT64_MAX) {
+    return bytes;
+  }
+  return bytes - std::min(bytes, found->second.bytes);
 }
 
 }  // namespace quorate::node

@@ -79,7 +79,10 @@ class SpillFiles::Area final : public state::SpillArea {
     }
     Result<std::unique_ptr<env::File>> file =
         files_.disk_.open(path_of(number), env::OpenMode::kCreate);
-    return file.ok() ? open_.emplace(number, std::move(*file)).first->second.get() : nullptr;
+    if (!file.ok()) {
+      return nullptr;
+    }
+    return open_.emplace(number, std::move(*file)).first->second.get();
   }
 
   SpillFiles& files_;

@@ -142,7 +142,9 @@ Result<std::optional<Identity>> load_identity(env::Disk& disk) {
     if (!decoded.ok()) {
       // If reading the other copy has already failed, keep that error. It may be a transient I/O
       // error, which is more useful to report than the corruption of this copy.
-      damage = damage.ok() ? decoded.status() : damage;
+      if (damage.ok()) {
+        damage = decoded.status();
+      }
       stale = true;
     } else if (good.empty()) {
       good = std::move(**bytes);
@@ -151,7 +153,10 @@ Result<std::optional<Identity>> load_identity(env::Disk& disk) {
     }
   }
   if (good.empty()) {
-    return damage.ok() ? std::optional<Identity>() : Result<std::optional<Identity>>(damage);
+    if (!damage.ok()) {
+      return damage;
+    }
+    return std::optional<Identity>();
   }
   const Result<Identity> identity = decode_identity(good);
   RETURN_IF_ERROR(identity);

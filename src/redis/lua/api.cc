@@ -250,8 +250,10 @@ std::string_view take_words(lua_State* lua, Job& job) {
   if (bytes > kCommandBytesMax) {
     Sandbox::of(lua).abandon(Outcome::kDone, "TOOLARGE a command of a script has at most 15 MiB");
   }
-  return job.words.empty() ? "ERR Please specify at least one argument for this redis lib call"
-                           : "";
+  if (job.words.empty()) {
+    return "ERR Please specify at least one argument for this redis lib call";
+  }
+  return "";
 }
 
 std::string_view command_error(const Job& job) {
@@ -263,16 +265,18 @@ std::string_view command_error(const Job& job) {
   }
   if (command == nullptr || (command->flags & kInternal) != 0) {
     const auto is_named = [&](std::string_view name) { return is_word(job.words[0], name); };
-    return std::ranges::any_of(kConnectionCommands, is_named)
-               ? kNotAllowed
-               : "ERR Unknown Redis command called from script";
+    if (std::ranges::any_of(kConnectionCommands, is_named)) {
+      return kNotAllowed;
+    }
+    return "ERR Unknown Redis command called from script";
   }
   if ((command->flags & kNoScript) != 0) {
     return kNotAllowed;
   }
-  return command->may_change() && !job.invocation.may_write
-             ? "ERR Write commands are not allowed from read-only scripts."
-             : "";
+  if (command->may_change() && !job.invocation.may_write) {
+    return "ERR Write commands are not allowed from read-only scripts.";
+  }
+  return "";
 }
 
 template <bool kRaises>
@@ -302,7 +306,10 @@ int call_command(lua_State* lua) {
         "the command arguments\r\n";
   }
   push_reply(lua, bytes, job.protocol);
-  return kRaises && job.text.starts_with('-') ? lua_error(lua) : 1;
+  if (kRaises && job.text.starts_with('-')) {
+    return lua_error(lua);
+  }
+  return 1;
 }
 
 bool has_rights(const Job& job) {
@@ -340,7 +347,10 @@ int make_reply(lua_State* lua) {
     return push_error(lua, "ERR wrong number or type of arguments");
   }
   const char* const text = lua_tostring(lua, 1);
-  return kIsError ? push_error(lua, text + (*text == '-' ? 1 : 0)) : wrap(lua, "ok");
+  if (kIsError) {
+    return push_error(lua, text + (*text == '-' ? 1 : 0));
+  }
+  return wrap(lua, "ok");
 }
 
 int hash_text(lua_State* lua) {
@@ -494,7 +504,11 @@ int find_version(lua_State* lua) {
   } else if (std::string_view(name) == "REDIS_VERSION_NUM") {
     int number = 0;  // one byte for each part of the version
     for (const char c : kRedisVersion) {
-      number = c == '.' ? number << 8 : (number & ~0xff) + (number & 0xff) * 10 + (c - '0');
+      if (c == '.') {
+        number <<= 8;
+      } else {
+        number = (number & ~0xff) + (number & 0xff) * 10 + (c - '0');
+      }
     }
     lua_pushinteger(lua, number);
   } else if (kIsStrict) {

@@ -34,13 +34,17 @@ double signed_of(uint64_t bits, size_t size) {
 
 // Convert between a floating-point number and its 4 or 8 bytes.
 uint64_t bits_of(double number, size_t size) {
-  return size == 4 ? std::bit_cast<uint32_t>(static_cast<float>(number))
-                   : std::bit_cast<uint64_t>(number);
+  if (size == 4) {
+    return std::bit_cast<uint32_t>(static_cast<float>(number));
+  }
+  return std::bit_cast<uint64_t>(number);
 }
 
 double fraction_of(uint64_t bits, size_t size) {
-  return size == 4 ? std::bit_cast<float>(static_cast<uint32_t>(bits))
-                   : std::bit_cast<double>(bits);
+  if (size == 4) {
+    return std::bit_cast<float>(static_cast<uint32_t>(bits));
+  }
+  return std::bit_cast<double>(bits);
 }
 
 // ---- MessagePack --------------------------------------------------------------------------------
@@ -69,7 +73,14 @@ void pack_number(Text& text, double number) {
   } else if (whole > 0) {
     pack_head(text, static_cast<uint64_t>(whole), 0xcc, 1);
   } else {
-    const int power = whole >= INT8_MIN ? 0 : whole >= INT16_MIN ? 1 : whole >= INT32_MIN ? 2 : 3;
+    int power = 3;
+    if (whole >= INT8_MIN) {
+      power = 0;
+    } else if (whole >= INT16_MIN) {
+      power = 1;
+    } else if (whole >= INT32_MIN) {
+      power = 2;
+    }
     text.add(static_cast<char>(0xd0 + power));
     add_integer(text, static_cast<uint64_t>(whole), size_t{1} << power);
   }
@@ -309,10 +320,16 @@ int pack_struct(lua_State* lua) {
       add_integer(text, 0, format.letter == 's' ? 1 : 0);
     } else {
       const double number = luaL_checknumber(lua, at++);
-      const uint64_t bits = format.is_fraction() ? bits_of(number, format.size)
-                            : number >= 0x1p64   ? 0
-                            : number >= 0        ? static_cast<uint64_t>(number)
-                                                 : static_cast<uint64_t>(whole_of(number));
+      uint64_t bits = 0;
+      if (format.is_fraction()) {
+        bits = bits_of(number, format.size);
+      } else if (number >= 0x1p64) {
+        bits = 0;
+      } else if (number >= 0) {
+        bits = static_cast<uint64_t>(number);
+      } else {
+        bits = static_cast<uint64_t>(whole_of(number));
+      }
       add_integer(text, bits, format.size, format.is_big_endian);
     }
   }
@@ -350,9 +367,13 @@ int unpack_struct(lua_State* lua) {
       push_text(lua, item);
     } else if (format.letter != 'x') {
       const uint64_t bits = integer_in(item, format.is_big_endian);
-      lua_pushnumber(lua, format.is_fraction()   ? fraction_of(bits, format.size)
-                          : format.letter >= 'a' ? signed_of(bits, format.size)
-                                                 : static_cast<double>(bits));
+      if (format.is_fraction()) {
+        lua_pushnumber(lua, fraction_of(bits, format.size));
+      } else if (format.letter >= 'a') {
+        lua_pushnumber(lua, signed_of(bits, format.size));
+      } else {
+        lua_pushnumber(lua, static_cast<double>(bits));
+      }
     }
   }
   lua_pushinteger(lua, static_cast<lua_Integer>(at + 1));

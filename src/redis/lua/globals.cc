@@ -205,7 +205,10 @@ int repeat_text(lua_State* lua) {
 }
 
 int join_elements(lua_State* lua) {
-  const std::string_view separator = lua_isnoneornil(lua, 2) ? "" : check_text(lua, 2);
+  std::string_view separator = "";
+  if (!lua_isnoneornil(lua, 2)) {
+    separator = check_text(lua, 2);
+  }
   const int64_t length = length_of_first(lua);
   const int64_t first = luaL_optint(lua, 3, 1);
   const int64_t last = lua_isnoneornil(lua, 4) ? length : luaL_checkint(lua, 4);

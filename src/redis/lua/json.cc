@@ -98,7 +98,10 @@ class JsonWriter {
     if (is_sparse && settings_[kSparseConverts] == 0) {
       refuse(LUA_TTABLE, "excessively sparse array");
     }
-    return is_sparse ? 0 : static_cast<int>(length);
+    if (is_sparse) {
+      return 0;
+    }
+    return static_cast<int>(length);
   }
 
   void write_table(int depth) {
@@ -192,7 +195,9 @@ class JsonReader {
   void found(char kind, const char* name, size_t bytes = 0) {
     kind_ = kind;
     name_ = name;
-    token_ = kind == kWrong ? at_ : token_;
+    if (kind == kWrong) {
+      token_ = at_;
+    }
     at_ += bytes;
   }
 
@@ -244,8 +249,10 @@ class JsonReader {
       text.add({std::exchange(at_, at_ + plain), plain});
       if (*at_ != '\\') {
         text.finish();
-        return *at_ == '"' ? found(kString, "T_STRING", 1)
-                           : found(kWrong, "unexpected end of string");
+        if (*at_ == '"') {
+          return found(kString, "T_STRING", 1);
+        }
+        return found(kWrong, "unexpected end of string");
       }
       if (const size_t known = kEscapes.find(at_[1]); known != kEscapes.npos) {
         text.add(kEscaped[known]);
@@ -259,10 +266,11 @@ class JsonReader {
   // Parses an escape of the form "\uXXXX". Returns its UTF-16 code unit, or -1 if it is malformed.
   static int code_unit(const char* at) {
     uint16_t unit = 0;
-    return strnlen(at, 6) == 6 && at[0] == '\\' && at[1] == 'u' &&
-                   std::from_chars(at + 2, at + 6, unit, 16).ptr == at + 6
-               ? unit
-               : -1;
+    if (strnlen(at, 6) == 6 && at[0] == '\\' && at[1] == 'u' &&
+        std::from_chars(at + 2, at + 6, unit, 16).ptr == at + 6) {
+      return unit;
+    }
+    return -1;
   }
 
   bool read_unicode(Text& text) {
@@ -270,12 +278,23 @@ class JsonReader {
     if (code >= 0xd800 && code < 0xe000) {
       const int low = code_unit(at_ + 6);
       const bool is_pair = code < 0xdc00 && low >= 0xdc00 && low < 0xe000;
-      code = is_pair ? 0x10000 + ((code & 0x3ff) << 10 | (low & 0x3ff)) : -1;
+      if (is_pair) {
+        code = 0x10000 + ((code & 0x3ff) << 10 | (low & 0x3ff));
+      } else {
+        code = -1;
+      }
     }
     if (code < 0) {
       return false;
     }
-    const int following = code < 0x80 ? 0 : code < 0x800 ? 1 : code < 0x10000 ? 2 : 3;
+    int following = 3;
+    if (code < 0x80) {
+      following = 0;
+    } else if (code < 0x800) {
+      following = 1;
+    } else if (code < 0x10000) {
+      following = 2;
+    }
     text.add(static_cast<char>("\x00\xc0\xe0\xf0"[following] | code >> (6 * following)));
     for (int left = following - 1; left >= 0; --left) {
       text.add(static_cast<char>(0x80 | (code >> (6 * left) & 0x3f)));
@@ -319,10 +338,16 @@ void exchange_setting(lua_State* lua, int at, JsonSetting setting) {
     const char* const names[] = {"off", "on", setting == kEncodesInvalid ? "null" : nullptr,
                                  nullptr};
     if (!lua_isnil(lua, at)) {
-      value = lua_isboolean(lua, at) ? lua_toboolean(lua, at)
-                                     : luaL_checkoption(lua, at, nullptr, names);
+      if (lua_isboolean(lua, at)) {
+        value = lua_toboolean(lua, at);
+      } else {
+        value = luaL_checkoption(lua, at, nullptr, names);
+      }
     }
-    return value == 2 ? push_text(lua, "null") : lua_pushboolean(lua, value);
+    if (value == 2) {
+      return push_text(lua, "null");
+    }
+    return lua_pushboolean(lua, value);
   }
   if (!lua_isnil(lua, at)) {
     const int low = setting <= kSparseSafe ? 0 : 1;

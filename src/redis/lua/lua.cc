@@ -33,9 +33,12 @@ int describe_error(lua_State* lua) {
     }
   }
   if (!lua_istable(lua, 1)) {
-    const char* const other = !lua_isboolean(lua, 1)       ? luaL_typename(lua, 1)
-                              : lua_toboolean(lua, 1) != 0 ? "true"
-                                                           : "false";
+    const char* other = "false";
+    if (!lua_isboolean(lua, 1)) {
+      other = luaL_typename(lua, 1);
+    } else if (lua_toboolean(lua, 1) != 0) {
+      other = "true";
+    }
     lua_pushfstring(lua, "ERR %s", lua_isstring(lua, 1) != 0 ? lua_tostring(lua, 1) : other);
   } else if (push_field(lua, 1, "err"); lua_isstring(lua, -1) == 0) {
     push_text(lua, "ERR unknown error");

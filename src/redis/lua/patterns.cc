@@ -36,7 +36,10 @@ bool is_in_class(unsigned char byte, unsigned char letter) {
 bool is_in_item(unsigned char byte, std::string_view item) {
   const auto at = [&](size_t index) { return static_cast<unsigned char>(item[index]); };
   if (item[0] != '[') {
-    return item[0] == '%' ? is_in_class(byte, at(1)) : item[0] == '.' || at(0) == byte;
+    if (item[0] == '%') {
+      return is_in_class(byte, at(1));
+    }
+    return item[0] == '.' || at(0) == byte;
   }
   const bool is_negated = item[1] == '^';
   bool is_found = false;
@@ -119,7 +122,10 @@ class Matcher {
     require(depth <= kPatternDepthMax, "pattern too complex");
     while (sandbox_.work(), at != kNoMatch && *pattern != '\0') {
       if (*pattern == '(' || *pattern == ')') {
-        return *pattern == '(' ? open(at, pattern + 1, depth) : close(at, pattern + 1, depth);
+        if (*pattern == '(') {
+          return open(at, pattern + 1, depth);
+        }
+        return close(at, pattern + 1, depth);
       }
       if (*pattern == '$' && pattern[1] == '\0') {
         return at == subject_.size() ? at : kNoMatch;
@@ -168,7 +174,9 @@ class Matcher {
     const bool is_position = *pattern == ')';
     captures_[count_++] = {at, is_position ? kPosition : kOpen};
     const size_t found = match(at, pattern + (is_position ? 1 : 0), depth + 1);
-    count_ -= found == kNoMatch ? 1 : 0;
+    if (found == kNoMatch) {
+      --count_;
+    }
     return found;
   }
 
@@ -200,8 +208,10 @@ class Matcher {
       require(*pattern == '[', "missing '[' after '%f' in pattern");
       const std::string_view item = take_item(pattern);
       const char* const here = subject_.data() + at;
-      return !is_in_item(at == 0 ? '\0' : here[-1], item) && is_in_item(*here, item) ? at
-                                                                                     : kNoMatch;
+      if (!is_in_item(at == 0 ? '\0' : here[-1], item) && is_in_item(*here, item)) {
+        return at;
+      }
+      return kNoMatch;
     }
     const int index = kind - '1';
     require(index >= 0 && index < count_ && captures_[index].size != kOpen,
@@ -211,7 +221,10 @@ class Matcher {
     }
     const std::string_view earlier = subject_.substr(captures_[index].begin, captures_[index].size);
     sandbox_.work_for(earlier.size());
-    return subject_.substr(at).starts_with(earlier) ? at + earlier.size() : kNoMatch;
+    if (subject_.substr(at).starts_with(earlier)) {
+      return at + earlier.size();
+    }
+    return kNoMatch;
   }
 
   size_t match_balanced(size_t at, char opening, char closing) {
@@ -220,7 +233,9 @@ class Matcher {
     }
     for (size_t level = 1; ++at < subject_.size(); sandbox_.work()) {
       if (subject_[at] != closing) {
-        level += subject_[at] == opening ? 1 : 0;
+        if (subject_[at] == opening) {
+          ++level;
+        }
       } else if (--level == 0) {
         return at + 1;
       }
@@ -233,7 +248,9 @@ class Matcher {
     if (*first == '%') {
       require(*pattern++ != '\0', "malformed pattern (ends with '%')");
     } else if (*first == '[') {
-      pattern += *pattern == '^' ? 1 : 0;
+      if (*pattern == '^') {
+        ++pattern;
+      }
       for (const char* const inner = pattern; pattern == inner || *pattern != ']';
            sandbox_.work()) {
         require(*pattern != '\0', "malformed pattern (missing ']')");
@@ -272,8 +289,11 @@ int find_pattern(lua_State* lua) {
     const void* const place =
         memmem(subject.data() + from, subject.size() - from, pattern.data(), pattern.size());
     is_found = place != nullptr;
-    matcher.begin =
-        is_found ? static_cast<size_t>(static_cast<const char*>(place) - subject.data()) : 0;
+    if (is_found) {
+      matcher.begin = static_cast<size_t>(static_cast<const char*>(place) - subject.data());
+    } else {
+      matcher.begin = 0;
+    }
     matcher.end = matcher.begin + pattern.size();
   } else {
     is_found = matcher.search(pattern.data() + (is_anchored ? 1 : 0), from, is_anchored);
@@ -284,7 +304,10 @@ int find_pattern(lua_State* lua) {
   }
   lua_pushnumber(lua, static_cast<double>(matcher.begin + 1));
   lua_pushnumber(lua, static_cast<double>(matcher.end));
-  return kGivesPlace ? 2 + matcher.push_captures(0) : matcher.push_captures(1);
+  if (kGivesPlace) {
+    return 2 + matcher.push_captures(0);
+  }
+  return matcher.push_captures(1);
 }
 
 // The iterator that string.gmatch returns. Its upvalues are the subject, the pattern, and the

@@ -104,7 +104,11 @@ void Sandbox::enter(Job& job, lua_CFunction body) {
   const bool has_returned = attempt(body, status);
   std::string error;
   if (has_returned && status != 0) {
-    error = lua_type(state_, -1) == LUA_TSTRING ? text_at(state_, -1) : "ERR unknown error";
+    if (lua_type(state_, -1) == LUA_TSTRING) {
+      error = text_at(state_, -1);
+    } else {
+      error = "ERR unknown error";
+    }
     lua_settop(state_, 0);
   }
   job_ = nullptr;

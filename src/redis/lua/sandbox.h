@@ -134,7 +134,10 @@ inline void push_text(lua_State* lua, std::string_view text) {
 int push_field(lua_State* lua, int at, std::string_view name);
 // Truncates to an integer. Values out of range become INT64_MIN, as in Redis on x86.
 [[nodiscard]] inline int64_t whole_of(double number) {
-  return number >= -0x1p63 && number < 0x1p63 ? static_cast<int64_t>(number) : INT64_MIN;
+  if (number >= -0x1p63 && number < 0x1p63) {
+    return static_cast<int64_t>(number);
+  }
+  return INT64_MIN;
 }
 // Formats a number like printf's "%.*g", without allocating memory.
 class Digits {

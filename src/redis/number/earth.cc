@@ -39,7 +39,10 @@ struct Axis {
   // Returns the strip at offset `way` (-1, 0 or 1) from `strip`. The axis wraps around, so the
   // first and the last strip are neighbours.
   [[nodiscard]] uint32_t beside(uint32_t strip, int way) const {
-    return way == 0 ? strip : (strip + static_cast<uint32_t>(way)) & ((1u << level) - 1);
+    if (way == 0) {
+      return strip;
+    }
+    return (strip + static_cast<uint32_t>(way)) & ((1u << level) - 1);
   }
 };
 
@@ -104,7 +107,12 @@ double meters_between(Place from, Place to) {
 // poles it returns a coarser level, because cells are narrower there.
 int level_for(double meters, Score latitude) {
   const double degrees = std::abs(latitude.value());
-  int level = degrees > 80 ? -3 : degrees > 66 ? -2 : -1;
+  int level = -1;
+  if (degrees > 80) {
+    level = -3;
+  } else if (degrees > 66) {
+    level = -2;
+  }
   for (; meters < kHalfEquatorMeters && level < kFinestLevel; meters *= 2) {
     ++level;
   }
@@ -177,7 +185,10 @@ std::optional<Score> Area::distance_of(Place place) const {
   const bool is_inside = is_box ? meters_between(corner, center) <= (height * unit).value() / 2 &&
                                       meters_between(place, corner) <= (width * unit).value() / 2
                                 : meters <= (width * unit).value();
-  return is_inside ? std::optional(Score(meters / unit.value())) : std::nullopt;
+  if (!is_inside) {
+    return std::nullopt;
+  }
+  return Score(meters / unit.value());
 }
 
 std::optional<Score> unit_of(std::string_view name) {
@@ -201,7 +212,10 @@ std::string fixed_text(Score number, int digits) {
 std::string coordinate_text(Score degrees) {
   std::string text = fixed_text(degrees, 17);
   text.erase(text.find_last_not_of('0') + 1);
-  return text.ends_with('.') ? text.substr(0, text.size() - 1) : text;
+  if (text.ends_with('.')) {
+    return text.substr(0, text.size() - 1);
+  }
+  return text;
 }
 
 // Formats a distance with four decimals. Like Redis, it rounds distance * 10^4 to an integer first,

@@ -43,7 +43,10 @@ int64_t estimate_count(std::span<const uint32_t> histogram, uint32_t registers) 
   }
   sum += all * sigma(histogram.front() / all);
   const double scaled = std::numbers::log2e / 2 * all * all;
-  return scaled < sum * 0x1p62 ? std::llround(scaled / sum) : INT64_MAX;
+  if (scaled < sum * 0x1p62) {
+    return std::llround(scaled / sum);
+  }
+  return INT64_MAX;
 }
 
 }  // namespace quorate::redis

@@ -30,7 +30,10 @@ std::optional<Score> Score::parse(std::string_view text, Syntax syntax) {
   } else if (syntax == kSortKey) {
     is_right = is_right && is_in_range;
   }
-  return is_right ? std::optional(Score(value)) : std::nullopt;
+  if (!is_right) {
+    return std::nullopt;
+  }
+  return Score(value);
 }
 
 Score Score::of(int64_t whole) { return Score(static_cast<double>(whole)); }
@@ -65,7 +68,10 @@ std::string Score::bytes() const {
 }
 
 std::optional<int64_t> Score::whole() const {
-  return std::abs(value_) <= 0x1p62 ? std::optional(static_cast<int64_t>(value_)) : std::nullopt;
+  if (std::abs(value_) <= 0x1p62) {
+    return static_cast<int64_t>(value_);
+  }
+  return std::nullopt;
 }
 
 [[gnu::noinline]] Score Score::operator+(Score other) const { return Score(value_ + other.value_); }

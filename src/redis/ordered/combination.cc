@@ -49,7 +49,10 @@ class Combination {
     // Returns a member's score times the weight. `value` is the encoded score. It is empty for a
     // member of a plain set, whose score is 1.
     [[nodiscard]] Score weighted(std::string_view value) const {
-      return value.empty() ? weight : weight * Score::from_bytes(value);
+      if (value.empty()) {
+        return weight;
+      }
+      return weight * Score::from_bytes(value);
     }
   };
 
@@ -60,9 +63,13 @@ class Combination {
   void prefetch_after(size_t source) const;
   void write_sorted();
   [[nodiscard]] Score aggregated(Score total, Score score) const {
-    return aggregate_ == kSum     ? or_zero(total + score)
-           : aggregate_ == kLeast ? std::min(total, score)
-                                  : std::max(total, score);
+    if (aggregate_ == kSum) {
+      return or_zero(total + score);
+    }
+    if (aggregate_ == kLeast) {
+      return std::min(total, score);
+    }
+    return std::max(total, score);
   }
 
   Call& call_;
@@ -113,7 +120,13 @@ size_t Combination::read_option(size_t at) {
     }
   } else if (has_weights && call_.is(at, "aggregate")) {
     ++at;
-    aggregate_ = call_.is(at, "min") ? kLeast : call_.is(at, "max") ? kGreatest : kSum;
+    if (call_.is(at, "min")) {
+      aggregate_ = kLeast;
+    } else if (call_.is(at, "max")) {
+      aggregate_ = kGreatest;
+    } else {
+      aggregate_ = kSum;
+    }
     Call::require(aggregate_ != kSum || call_.is(at, "sum"), kSyntaxError);
   } else if (kind_ == kCardinality && call_.is(at, "limit")) {
     limit_ = at_least(call_, ++at, 0, "ERR LIMIT can't be negative");
@@ -195,7 +208,9 @@ void Combination::filter(const Emit& emit) {
     for (size_t other = 1; stays && other < sources_.size(); ++other) {
       prefetch_after(other);
       const std::optional<std::string_view> value = sources_[other].find(call_, at.name());
-      total = value.has_value() ? aggregated(total, sources_[other].weighted(*value)) : total;
+      if (value.has_value()) {
+        total = aggregated(total, sources_[other].weighted(*value));
+      }
       stays = value.has_value() != (kind_ == kDifference);
     }
     if (stays && !emit({member_of(at.name()), total})) {

@@ -104,9 +104,15 @@ EntryId Reading::read_position(size_t index) const {
                   "<group> <consumer> option.");
     if (call_.is(call_.size() - keys_.size() + index, "+")) {
       const EntryId newest = stream.id_at(End::kLast);
-      return newest == kLeastId ? stream.last_id : newest.previous();
+      if (newest == kLeastId) {
+        return stream.last_id;
+      }
+      return newest.previous();
     }
-    return text == "$" ? stream.last_id : id_of(text);
+    if (text == "$") {
+      return stream.last_id;
+    }
+    return id_of(text);
   }
   require_key_and_group(Group(stream, *group_), stream.key(), *group_,
                         " in XREADGROUP with GROUP option");
@@ -114,7 +120,10 @@ EntryId Reading::read_position(size_t index) const {
                 "ERR The $ ID is meaningless in the context of XREADGROUP: you want to read the "
                 "history of this consumer by specifying a proper ID, or use the > ID to get new "
                 "messages. The $ ID would just return an empty result set.");
-  return text == ">" ? kGreatestId : id_of(text);
+  if (text == ">") {
+    return kGreatestId;
+  }
+  return id_of(text);
 }
 
 void Reading::run() {
@@ -122,7 +131,9 @@ void Reading::run() {
   const Reply::Mark mark = reply.mark();
   size_t served = 0;
   for (size_t index = 0; index < keys_.size(); ++index) {
-    served += serve(keys_[index], positions_[index]) ? 1 : 0;
+    if (serve(keys_[index], positions_[index])) {
+      ++served;
+    }
   }
   if (served > 0) {
     reply.array_since(mark, served);
@@ -341,7 +352,13 @@ void xread(Call& call) {
 void xread_keys(Arguments arguments, KeyUses& uses) {
   size_t at = 1;
   while (at < arguments.size() && !is_word(arguments[at], "streams")) {
-    at += is_word(arguments[at], "group") ? 3 : is_word(arguments[at], "noack") ? 1 : 2;
+    if (is_word(arguments[at], "group")) {
+      at += 3;
+    } else if (is_word(arguments[at], "noack")) {
+      ++at;
+    } else {
+      at += 2;
+    }
   }
   const uint8_t needed = is_word(arguments[0], "xread") ? rights::kRead : kReadWrite;
   for (size_t index = 0; at + 2 * index + 2 < arguments.size(); ++index) {
@@ -355,7 +372,9 @@ void xack(Call& call) {
   const Group group(stream, call[2]);
   uint64_t count = 0;
   for (size_t at = 3; group.found() && at < call.size(); ++at) {
-    count += group.acknowledge(id_of(call[at])) ? 1 : 0;
+    if (group.acknowledge(id_of(call[at]))) {
+      ++count;
+    }
   }
   if (count > 0) {
     stream.save_changes();

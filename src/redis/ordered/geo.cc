@@ -142,7 +142,11 @@ Search::Search(Call& call, Form form) : call_(call), form_(form) {
   size_t at = key_at_ + 1;
   if (form != kByOptions) {
     at = read_center(at, form);
-    at = form == kAroundMember && !set_.found() ? at + 2 : read_size(at, false);
+    if (form == kAroundMember && !set_.found()) {
+      at += 2;
+    } else {
+      at = read_size(at, false);
+    }
   } else if (may_store_) {
     target_ = call[1];
   }
@@ -172,7 +176,11 @@ size_t Search::read_size(size_t at, bool is_box) {
   area_.is_box = is_box;
   area_.width =
       score_at(call_, at++, is_box ? "ERR need numeric width" : "ERR need numeric radius");
-  area_.height = is_box ? score_at(call_, at++, "ERR need numeric height") : area_.width;
+  if (is_box) {
+    area_.height = score_at(call_, at++, "ERR need numeric height");
+  } else {
+    area_.height = area_.width;
+  }
   Call::require(
       area_.width >= Score() && area_.height >= Score(),
       is_box ? "ERR height or width cannot be negative" : "ERR radius cannot be negative");

@@ -79,7 +79,10 @@ class List::Blocks {
   [[nodiscard]] const std::optional<Rows::Cursor>& row() const { return row_; }
 
   [[nodiscard]] uint64_t count() const {
-    return end_.has_value() ? list_.block_at(*end_).count : count_of(*row_);
+    if (end_.has_value()) {
+      return list_.block_at(*end_).count;
+    }
+    return count_of(*row_);
   }
   // Returns views of the current block's elements. They are valid until the list changes or another
   // block is decoded.
@@ -89,7 +92,10 @@ class List::Blocks {
     if (end_.has_value()) {
       return list_.decode_block(list_.block_at(*end_).bytes, count());
     }
-    return count() == 1 ? Elements{row_->value()} : list_.decode_block(row_->value(), count());
+    if (count() == 1) {
+      return Elements{row_->value()};
+    }
+    return list_.decode_block(row_->value(), count());
   }
 
   void next() {

@@ -16,7 +16,10 @@ constexpr std::string_view pop_name(End end) { return end == End::kFirst ? "lpop
 End side_at(const Call& call, size_t at) { return end_at(call, at, "left", "right"); }
 End end_by_sign(int64_t number) { return number < 0 ? End::kLast : End::kFirst; }
 uint64_t magnitude(int64_t number) {
-  return number < 0 ? -static_cast<uint64_t>(number) : static_cast<uint64_t>(number);
+  if (number < 0) {
+    return -static_cast<uint64_t>(number);
+  }
+  return static_cast<uint64_t>(number);
 }
 
 // ---- the ends -----------------------------------------------------------------------------------
@@ -177,7 +180,9 @@ void linsert(Call& call) {
   uint64_t index = 0;
   list.search(End::kFirst, [&](std::string_view element) {
     const bool is_pivot = element == call[3];
-    index += is_pivot ? 0 : 1;
+    if (!is_pivot) {
+      ++index;
+    }
     return is_pivot;
   });
   if (index == list.count) {

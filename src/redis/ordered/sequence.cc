@@ -20,10 +20,18 @@ int64_t checked_timeout(int64_t millis) {
 
 Span span_of(int64_t start, int64_t stop, uint64_t size) {
   const auto length = static_cast<int64_t>(size);
-  start = start < 0 ? std::max<int64_t>(start + length, 0) : start;
-  stop = stop < 0 ? stop + length : std::min(stop, length - 1);
-  return start > stop ? Span()
-                      : Span{static_cast<uint64_t>(start), static_cast<uint64_t>(stop - start + 1)};
+  if (start < 0) {
+    start = std::max<int64_t>(start + length, 0);
+  }
+  if (stop < 0) {
+    stop += length;
+  } else {
+    stop = std::min(stop, length - 1);
+  }
+  if (start > stop) {
+    return Span();
+  }
+  return Span{static_cast<uint64_t>(start), static_cast<uint64_t>(stop - start + 1)};
 }
 
 void finish(Call& call, Collection& collection, Event event, std::string_view name) {

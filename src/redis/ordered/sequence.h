@@ -23,7 +23,10 @@ struct Span {
 [[nodiscard]] Span span_of(int64_t start, int64_t stop, uint64_t size);
 
 [[nodiscard]] inline Rows::Cursor at_end(const Rows& rows, End end) {
-  return end == End::kFirst ? rows.first() : rows.last();
+  if (end == End::kFirst) {
+    return rows.first();
+  }
+  return rows.last();
 }
 inline void step(Rows::Cursor& at, End from) { from == End::kFirst ? at.next() : at.previous(); }
 

@@ -13,7 +13,10 @@ void SortedSet::put(Scored scored, std::optional<Score> old) {
 
 std::optional<Score> SortedSet::score_of(std::string_view member) const {
   const std::optional<std::string_view> bytes = find(member);
-  return bytes.has_value() ? std::optional(Score::from_bytes(*bytes)) : std::nullopt;
+  if (!bytes.has_value()) {
+    return std::nullopt;
+  }
+  return Score::from_bytes(*bytes);
 }
 
 Score score_at(const Call& call, size_t at, std::string_view error) {
@@ -23,13 +26,20 @@ Score score_at(const Call& call, size_t at, std::string_view error) {
 }
 
 bool Addition::parse_option(std::string_view word) {
-  bool* const option = is_word(word, "nx")     ? &only_new
-                       : is_word(word, "xx")   ? &only_old
-                       : is_word(word, "gt")   ? &only_greater
-                       : is_word(word, "lt")   ? &only_less
-                       : is_word(word, "ch")   ? &counts_changes
-                       : is_word(word, "incr") ? &increments
-                                               : nullptr;
+  bool* option = nullptr;
+  if (is_word(word, "nx")) {
+    option = &only_new;
+  } else if (is_word(word, "xx")) {
+    option = &only_old;
+  } else if (is_word(word, "gt")) {
+    option = &only_greater;
+  } else if (is_word(word, "lt")) {
+    option = &only_less;
+  } else if (is_word(word, "ch")) {
+    option = &counts_changes;
+  } else if (is_word(word, "incr")) {
+    option = &increments;
+  }
   if (option != nullptr) {
     *option = true;
   }
@@ -47,7 +57,9 @@ void Addition::run(Call& call, std::span<const Scored> added) const {
       continue;
     }
     if (old.has_value()) {
-      score = increments ? score + *old : score;
+      if (increments) {
+        score = score + *old;
+      }
       Call::require(score.is_number(), "ERR resulting score is not a number (NaN)");
       if ((only_greater && score <= *old) || (only_less && score >= *old)) {
         continue;

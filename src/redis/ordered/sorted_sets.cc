@@ -93,7 +93,10 @@ void zrank(Call& call) {
   const SortedSet set(call, call[1]);
   const std::optional<Score> score = set.score_of(call[2]);
   if (!score.has_value()) {
-    return with_score ? call.reply.null_array() : call.reply.null();
+    if (with_score) {
+      return call.reply.null_array();
+    }
+    return call.reply.null();
   }
   const uint64_t rank = set.order.rank(Scored{call[2], *score}.row());
   if (with_score) {
@@ -357,9 +360,10 @@ void zrandmember(Call& call) {
   const SortedSet set(call, call[1]);
   const std::vector<uint64_t> ranks = random_ranks(call, set.count, count);
   if (call.size() == 2) {
-    return ranks.empty()
-               ? call.reply.null()
-               : call.reply.bulk(Scored::of_row(set.order.at_rank(ranks[0]).name()).member);
+    if (ranks.empty()) {
+      return call.reply.null();
+    }
+    return call.reply.bulk(Scored::of_row(set.order.at_rank(ranks[0]).name()).member);
   }
   const MemberList list(call.reply, ranks.size(), with_scores);
   for (const uint64_t rank : ranks) {

@@ -33,7 +33,9 @@ Entry read_entry(Reader& reader, const Entry* first) {
   Entry entry{read_id(reader), reader.bytes(), reader.bytes()};
   if (first != nullptr) {
     entry.id.millis += first->id.millis;
-    entry.names = entry.names.empty() ? first->names : entry.names;
+    if (entry.names.empty()) {
+      entry.names = first->names;
+    }
   }
   return entry;
 }
@@ -74,7 +76,10 @@ std::optional<EntryId> EntryId::parse(std::string_view text, uint64_t sequence) 
   const bool is_id = text.size() <= kTextBytesMax &&
                      read_id_part(text.substr(0, dash), id.millis) &&
                      (dash == text.npos || read_id_part(text.substr(dash + 1), id.sequence));
-  return is_id ? std::optional(id) : std::nullopt;
+  if (!is_id) {
+    return std::nullopt;
+  }
+  return id;
 }
 
 EntryId EntryId::of_row(std::string_view name) {
@@ -99,7 +104,13 @@ EntryId id_of(std::string_view text, uint64_t sequence) {
 }
 
 EntryId id_or_bound_of(std::string_view text, uint64_t sequence) {
-  return text == "-" ? kLeastId : text == "+" ? kGreatestId : id_of(text, sequence);
+  if (text == "-") {
+    return kLeastId;
+  }
+  if (text == "+") {
+    return kGreatestId;
+  }
+  return id_of(text, sequence);
 }
 
 EntryId bound_of(std::string_view text, End side) {
@@ -179,7 +190,10 @@ void Stream::replace(const Rows::Cursor& row, std::span<const Entry> entries) {
     last_block_ = std::move(block);
     return;
   }
-  const std::string name = entries.empty() ? "" : entries.back().id.row();
+  std::string name;
+  if (!entries.empty()) {
+    name = entries.back().id.row();
+  }
   if (name != row.name()) {
     blocks_.erase(row.name());
   }
@@ -238,8 +252,10 @@ EntryId Stream::id_at(End end) const {
     return kLeastId;
   }
   if (end == End::kLast) {
-    return last_block_.empty() ? EntryId::of_row(blocks_.last().name())
-                               : decode(last_block_).back().id;
+    if (last_block_.empty()) {
+      return EntryId::of_row(blocks_.last().name());
+    }
+    return decode(last_block_).back().id;
   }
   const Rows::Cursor row = blocks_.first();
   Reader reader(row.valid() ? row.value() : last_block_);
@@ -374,7 +390,10 @@ void Group::destroy() {
 
 ConsumerTimes Group::times_of(std::string_view consumer) const {
   const std::optional<std::string_view> value = consumers.find(consumer);
-  return value.has_value() ? ConsumerTimes::of_row(*value) : ConsumerTimes();
+  if (!value.has_value()) {
+    return ConsumerTimes();
+  }
+  return ConsumerTimes::of_row(*value);
 }
 
 void Group::see(std::string_view consumer, bool is_active) const {
@@ -410,7 +429,9 @@ void Group::note_empty_poll(std::string_view consumer) const {
 uint64_t Group::remove(std::string_view consumer) const {
   uint64_t count = 0;
   for (Rows::Cursor at = pending_of(consumer).first(); at.valid(); at.next()) {
-    count += acknowledge(EntryId::of_row(at.name())) ? 1 : 0;
+    if (acknowledge(EntryId::of_row(at.name()))) {
+      ++count;
+    }
   }
   consumers.erase(consumer);
   return count;
@@ -478,7 +499,10 @@ std::optional<uint64_t> Group::lag() const {
   const bool is_counted =
       stream_.added > 0 && read != Stream::kUnknown && !stream_.has_holes_from(last_id);
   const uint64_t done = is_counted ? read : stream_.added_until(last_id);
-  return done == Stream::kUnknown ? std::nullopt : std::optional(stream_.added - done);
+  if (done == Stream::kUnknown) {
+    return std::nullopt;
+  }
+  return stream_.added - done;
 }
 
 ConsumerTimes ConsumerTimes::of_row(std::string_view value) {

@@ -180,7 +180,9 @@ void xsetid(Call& call) {
       "ERR The entries_added specified in XSETID is smaller than the target stream length");
   stream.last_id = id;
   stream.added = added.value_or(stream.added);
-  stream.greatest_deleted_id = deleted == kLeastId ? stream.greatest_deleted_id : deleted;
+  if (deleted != kLeastId) {
+    stream.greatest_deleted_id = deleted;
+  }
   finish_stream(call, stream, "xsetid");
   call.reply.ok();
 }
@@ -253,9 +255,13 @@ void xgroup_place(Call& call) {
   }
   auto [stream, group] = NamedGroup(call, needs);
   require_syntax(call, call.size() <= 8);
-  group.last_id = call[4] == "$" ? stream.last_id
-                  : kCreates     ? id_of(call[4])
-                                 : id_or_bound_of(call[4]);
+  if (call[4] == "$") {
+    group.last_id = stream.last_id;
+  } else if (kCreates) {
+    group.last_id = id_of(call[4]);
+  } else {
+    group.last_id = id_or_bound_of(call[4]);
+  }
   group.read = read < 0 ? Stream::kUnknown : static_cast<uint64_t>(read);
   Call::require(!kCreates || !group.found(), "BUSYGROUP Consumer Group name already exists");
   group.save();
@@ -360,7 +366,13 @@ void xinfo_stream(Call& call) {
   Call::require(stream.found(), kNoSuchKey);
   const bool is_full = call.is(3, "full");
   const bool has_count = is_full && call.is(4, "count");
-  require_syntax(call, call.size() == (has_count ? 6 : is_full ? 4 : 3));
+  size_t words = 3;
+  if (has_count) {
+    words = 6;
+  } else if (is_full) {
+    words = 4;
+  }
+  require_syntax(call, call.size() == words);
   const int64_t count = has_count ? call.integer(5) : kUsualCount;
   const uint64_t max =
       count == 0 ? UINT64_MAX : static_cast<uint64_t>(count < 0 ? kUsualCount : count);

@@ -166,9 +166,15 @@ void bitop(Call& call) {
                   is_and || is_not ? '\xff' : '\0');
     const size_t size = std::min(result.size(), value.size());
     std::transform(value.begin(), value.begin() + size, result.begin(), result.begin(),
-                   [=](char a, char b) { return is_and  ? a & b
-                                                : is_or ? a | b
-                                                        : a ^ b; });
+                   [=](char a, char b) {
+                     if (is_and) {
+                       return a & b;
+                     }
+                     if (is_or) {
+                       return a | b;
+                     }
+                     return a ^ b;
+                   });
     call.maybe_yield(size / 32);
   }
   result.resize(longest);
@@ -211,13 +217,25 @@ std::vector<FieldStep> field_steps(Call& call) {
   for (size_t at = 2; at < call.size();) {
     call.maybe_yield();
     if (call.is(at, "overflow") && at + 1 < call.size()) {
-      step.overflow = call.is(at + 1, "sat") ? kSaturate : call.is(at + 1, "fail") ? kFail : kWrap;
+      if (call.is(at + 1, "sat")) {
+        step.overflow = kSaturate;
+      } else if (call.is(at + 1, "fail")) {
+        step.overflow = kFail;
+      } else {
+        step.overflow = kWrap;
+      }
       Call::require(step.overflow != kWrap || call.is(at + 1, "wrap"),
                     "ERR Invalid OVERFLOW type specified");
       at += 2;
       continue;
     }
-    step.verb = call.is(at, "set") ? kSet : call.is(at, "incrby") ? kAdd : kGet;
+    if (call.is(at, "set")) {
+      step.verb = kSet;
+    } else if (call.is(at, "incrby")) {
+      step.verb = kAdd;
+    } else {
+      step.verb = kGet;
+    }
     const size_t words = step.verb == kGet ? 3 : 4;
     Call::require((step.verb != kGet || call.is(at, "get")) && at + words <= call.size(),
                   kSyntaxError);
@@ -246,9 +264,12 @@ int64_t read_field(std::string_view value, const FieldStep& step) {
 
 // Returns the new number, or nullopt on overflow with OVERFLOW FAIL.
 std::optional<int64_t> write_field(std::string& value, const FieldStep& step, int64_t old) {
-  const Wide wanted = step.verb == FieldStep::Verb::kAdd ? Wide{old} + step.operand
-                      : step.is_signed                   ? Wide{step.operand}
-                                                         : static_cast<uint64_t>(step.operand);
+  Wide wanted = step.operand;
+  if (step.verb == FieldStep::Verb::kAdd) {
+    wanted += old;
+  } else if (!step.is_signed) {
+    wanted = static_cast<uint64_t>(step.operand);
+  }
   const Wide nearest = std::clamp(wanted, step.min(), step.max());
   if (nearest != wanted && step.overflow == FieldStep::Overflow::kFail) {
     return std::nullopt;
@@ -273,7 +294,10 @@ void bitfield(Call& call) {
   call.count_lookups(written_bytes == 0 ? 1 : 0);
   const Key key = call.find_string(call[1]);
   const bool grows = written_bytes > key.value.size();
-  std::string value = written_bytes > 0 ? grown(call, key.value, written_bytes) : "";
+  std::string value;
+  if (written_bytes > 0) {
+    value = grown(call, key.value, written_bytes);
+  }
   bool has_changed = false;
   call.reply.array(steps.size());
   for (const FieldStep& step : steps) {

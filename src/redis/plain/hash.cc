@@ -187,7 +187,10 @@ uint64_t Hash::size() {
 
 Stamp Hash::expiry_of(std::string_view name) {
   const Value time = fields_expire == Stamp::never() ? Value() : rows(kFieldTtlTag).find(name);
-  return time.has_value() ? time_in(*time) : Stamp::never();
+  if (!time.has_value()) {
+    return Stamp::never();
+  }
+  return time_in(*time);
 }
 
 // Sets the expiry time of a field. This may leave fields_expire, the earliest expiry time of all

@@ -131,12 +131,16 @@ class ExpiryChange {
   }
 
   void save() {
-    if (has_changed_) {
-      save_changed(call_, hash_, Event::kHash,
-                   expiry_ == Stamp::never() ? "hpersist"
-                   : expiry_ <= call_.now()  ? "hdel"
-                                             : "hexpire");
+    if (!has_changed_) {
+      return;
     }
+    const char* event = "hexpire";
+    if (expiry_ == Stamp::never()) {
+      event = "hpersist";
+    } else if (expiry_ <= call_.now()) {
+      event = "hdel";
+    }
+    save_changed(call_, hash_, Event::kHash, event);
   }
 
  private:
@@ -175,9 +179,13 @@ void hexpire(Call& call) {
     const bool is_refused = condition == (old == Stamp::never() ? "xx" : "nx") ||
                             (condition == "gt" && expiry <= old) ||
                             (condition == "lt" && expiry >= old);
-    call.reply.integer(!hash.find(field).has_value() ? kNoSuchField
-                       : is_refused                  ? kConditionNotMet
-                                                     : change.apply(field));
+    if (!hash.find(field).has_value()) {
+      call.reply.integer(kNoSuchField);
+    } else if (is_refused) {
+      call.reply.integer(kConditionNotMet);
+    } else {
+      call.reply.integer(change.apply(field));
+    }
   }
   change.save();
 }

@@ -126,7 +126,9 @@ void hscan(Call& call) {
   const Reply::Mark mark = call.reply.mark();
   size_t count = 0;
   hash.for_each([&](auto name, auto value) {
-    count += options.pattern.matches(name) ? write(name, value) : 0;
+    if (options.pattern.matches(name)) {
+      count += write(name, value);
+    }
   });
   call.reply.array_since(mark, count);
 }

@@ -162,9 +162,14 @@ class Sketch {
     size_t at = 0;
     while (reader.left() > 0) {
       const uint8_t code = reader.u8();
-      const size_t length = 1 + (code >= 0x80   ? code & 3
-                                 : code >= 0x40 ? (code & 63) << 8 | reader.u8()
-                                                : code);
+      size_t length = 1;
+      if (code >= 0x80) {
+        length += code & 3;
+      } else if (code >= 0x40) {
+        length += (code & 63) << 8 | reader.u8();
+      } else {
+        length += code;
+      }
       Call::require(reader.ok() && at + length <= kRegisters, kCorrupted);
       for (size_t each = 0; code >= 0x80 && each < length; ++each) {
         raise({at + each, static_cast<uint8_t>((code >> 2 & 31) + 1)});
@@ -211,7 +216,11 @@ void pfadd(Call& call) {
   bool has_changed = !key.found;
   for (const std::string_view element : call.arguments.subspan(2)) {
     const Register wanted = register_of(call, element);
-    has_changed |= dense.empty() ? sketch.raise(wanted) : raise_dense(dense, wanted);
+    if (dense.empty()) {
+      has_changed |= sketch.raise(wanted);
+    } else {
+      has_changed |= raise_dense(dense, wanted);
+    }
   }
   if (has_changed) {
     put_sketch(call, dense.empty() ? sketch.value(call) : std::move(dense), key.expires);

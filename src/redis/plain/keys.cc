@@ -131,9 +131,13 @@ std::string_view encoding_of(Call& call, std::string_view name, const Key& key) 
   constexpr size_t kEmbeddedBytesMax = 44;
   if (key.type == Type::kString) {
     int64_t number = 0;
-    return state::parse_whole(key.value, number)   ? "int"
-           : key.value.size() <= kEmbeddedBytesMax ? "embstr"
-                                                   : "raw";
+    if (state::parse_whole(key.value, number)) {
+      return "int";
+    }
+    if (key.value.size() <= kEmbeddedBytesMax) {
+      return "embstr";
+    }
+    return "raw";
   }
   if (key.type == Type::kSet) {
     return Set(call, name).integers().empty() ? "hashtable" : "intset";
@@ -148,7 +152,13 @@ std::string_view encoding_of(Call& call, std::string_view name, const Key& key) 
       fits = fits && std::max(field.size(), value.size()) <= kPackedBytesMax;
     });
   }
-  return fits ? "listpack" : key.type == Type::kHash ? "hashtable" : "skiplist";
+  if (fits) {
+    return "listpack";
+  }
+  if (key.type == Type::kHash) {
+    return "hashtable";
+  }
+  return "skiplist";
 }
 
 void object_encoding(Call& call) {

@@ -87,7 +87,10 @@ uint64_t notify_write(Call& call, std::string_view key, std::string_view event, 
     call.notify(Event::kGeneric, "expire", key);
   }
   const Key written = call.find(key);  // missing if its expiry time has passed
-  return written.found ? written.modified : call.session.view.revision();
+  if (written.found) {
+    return written.modified;
+  }
+  return call.session.view.revision();
 }
 
 // KV.PUT key value [options]
@@ -180,7 +183,10 @@ void kv_setrange(Call& call) {
 // Sets the key's expiry time, or removes its TTL if `expires` is never(). Returns false if the key
 // is missing, or has no TTL to remove.
 bool set_expiry(Call& call, std::string_view key, Stamp expires) {
-  return expires == Stamp::never() ? persist_key(call, key) : expire_key(call, key, expires);
+  if (expires == Stamp::never()) {
+    return persist_key(call, key);
+  }
+  return expire_key(call, key, expires);
 }
 
 // _KV.TOUCH key ALWAYS|NX|XX|GT|LT [options]. Sets the key's TTL, or removes the TTL if the options

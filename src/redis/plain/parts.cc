@@ -42,7 +42,10 @@ Stamp expiry_at(const Call& call, size_t at, Time form, bool must_be_positive) {
   }
   Call::require(millis <= kExpiryMillisMax - base.millis(),
                 "TOOLARGE a key expires in the year 9999 at the latest");
-  return millis < 0 ? Stamp() : Stamp::from_micros(base.micros() + millis * 1'000);
+  if (millis < 0) {
+    return Stamp();
+  }
+  return Stamp::from_micros(base.micros() + millis * 1'000);
 }
 
 Span span_of(int64_t first, int64_t last, uint64_t size) {

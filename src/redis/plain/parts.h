@@ -62,7 +62,10 @@ using Value = std::optional<std::string_view>;
 
 // ---- changes and replies ------------------------------------------------------------------------
 [[nodiscard]] inline Value value_of(const Key& key) {
-  return key.found ? Value(key.value) : Value();
+  if (!key.found) {
+    return Value();
+  }
+  return Value(key.value);
 }
 void tell_value(Reply& reply, Value value);
 // Returns a copy of the string, padded with zero bytes to at least this size.

@@ -133,7 +133,10 @@ class Sort {
   std::optional<std::string> fetch(std::string_view pattern, std::string_view element) {
     const size_t star = counted(pattern).find('*');
     if (star == std::string_view::npos) {
-      return pattern == "#" ? std::optional(std::string(counted(element))) : std::nullopt;
+      if (pattern != "#") {
+        return std::nullopt;
+      }
+      return std::string(counted(element));
     }
     const size_t arrow = pattern.find("->", star);
     const bool has_field = arrow != std::string_view::npos && arrow + 2 < pattern.size();
@@ -149,7 +152,10 @@ class Sort {
     }
     Hash hash(call_, name);
     const Value value = hash.find(pattern.substr(arrow + 2));
-    return value.has_value() ? std::optional(std::string(counted(*value))) : std::nullopt;
+    if (!value.has_value()) {
+      return std::nullopt;
+    }
+    return std::string(counted(*value));
   }
 
   void arrange() {
@@ -179,7 +185,10 @@ class Sort {
     if (is_alpha_ && by_.has_value()) {
       return a.text < b.text;
     }
-    return a.number == b.number ? a.element < b.element : a.number < b.number;
+    if (a.number == b.number) {
+      return a.element < b.element;
+    }
+    return a.number < b.number;
   }
 
   void tell(std::span<const Item> page) {
@@ -225,7 +234,11 @@ void keys_of_sort(Arguments arguments, KeyUses& uses) {
     if (is_word(word, "store")) {
       target = arguments[++at];
     }
-    at += is_word(word, "limit") ? 2 : is_word(word, "by") || is_word(word, "get") ? 1 : 0;
+    if (is_word(word, "limit")) {
+      at += 2;
+    } else if (is_word(word, "by") || is_word(word, "get")) {
+      ++at;
+    }
   }
   if (target.has_value()) {
     uses.push_back({*target, rights::kWrite});

@@ -64,14 +64,19 @@ void get(Call& call) { tell_value(call.reply, value_of(call.find_string(call[1])
 void set(Call& call) {
   const SetOptions options = set_options(call, true);
   const bool has_time = options.time.has_value();
-  const Stamp expires =
-      has_time ? expiry_at(call, options.time_at, *options.time, true) : Stamp::never();
+  Stamp expires = Stamp::never();
+  if (has_time) {
+    expires = expiry_at(call, options.time_at, *options.time, true);
+  }
   const bool compares = options.if_equal.has_value();
   call.count_lookups(options.with_old ? 1 : 0);
   const Key old = options.with_old || compares ? call.find_string(call[1]) : call.find(call[1]);
-  const bool is_refused = compares    ? value_of(old) != options.if_equal
-                          : old.found ? options.if_absent
-                                      : options.if_present;
+  bool is_refused = options.if_present;
+  if (compares) {
+    is_refused = value_of(old) != options.if_equal;
+  } else if (old.found) {
+    is_refused = options.if_absent;
+  }
   if (options.with_old) {
     tell_value(call.reply, value_of(old));
   } else if (is_refused) {
@@ -300,7 +305,10 @@ void lcs(Call& call) {
     common.append(a, match->in_a, match->length);
   }
   if (!wants_places) {
-    return wants_length ? call.reply.integer(std::ssize(common)) : call.reply.bulk(common);
+    if (wants_length) {
+      return call.reply.integer(std::ssize(common));
+    }
+    return call.reply.bulk(common);
   }
   std::erase_if(matches, [&](const Match& each) { return std::cmp_less(each.length, shortest); });
   call.reply.map(2);

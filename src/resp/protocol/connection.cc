@@ -198,7 +198,10 @@ std::string& Connection::place_of(Ticket ticket) {
     dropped_.clear();
     return dropped_;
   }
-  return ticket == head_ ? output().end() : place.bytes;
+  if (ticket == head_) {
+    return output().end();
+  }
+  return place.bytes;
 }
 
 void Connection::replace_by_error(Reply& reply, Reply::Mark start) {

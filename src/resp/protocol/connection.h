@@ -106,7 +106,9 @@ class Connection final : public listener::Connection {
     if (place.size() > begin && place[begin] == '-') {
       note_error(ticket, std::string_view(place).substr(begin + 1));
     }
-    early_bytes_ += &place == &slot(ticket).bytes ? place.size() : 0;
+    if (&place == &slot(ticket).bytes) {
+      early_bytes_ += place.size();
+    }
     finished(ticket);
   }
   // Calls `write` to produce a push message. The message is never sent in the middle of a reply.
@@ -132,7 +134,9 @@ class Connection final : public listener::Connection {
   // Unmuting also cancels skip_next().
   void mute(bool muted) {
     muted_ = muted;
-    skip_ = muted ? skip_ : Skip::kNone;
+    if (!muted) {
+      skip_ = Skip::kNone;
+    }
   }
   // Implements CLIENT REPLY SKIP: drops the reply of the next command only.
   void skip_next() { skip_ = Skip::kNext; }

@@ -27,7 +27,10 @@ int hex_digit(char c) {
   if (c >= 'a' && c <= 'f') {
     return c - 'a' + 10;
   }
-  return c >= 'A' && c <= 'F' ? c - 'A' + 10 : -1;
+  if (c < 'A' || c > 'F') {
+    return -1;
+  }
+  return c - 'A' + 10;
 }
 
 char escaped(char c) {
@@ -126,7 +129,9 @@ bool parse_cursor(std::string_view text, uint64_t& value) {
   const std::string_view digits = text.substr(has_sign ? 1 : 0);
   const auto [end, error] = std::from_chars(digits.data(), digits.data() + digits.size(), value);
   const bool is_number = error == std::errc() && end == digits.data() + digits.size();
-  value = is_negative ? 0 : value;
+  if (is_negative) {
+    value = 0;
+  }
   return is_number || text.empty();
 }
 
@@ -185,14 +190,17 @@ Parser::Outcome Parser::more(size_t wanted) {
 
 // Finds the text from at_ to the next CRLF, and moves at_ past it.
 Parser::Line Parser::find_line(std::string_view input, std::string_view& line) {
-  scanned_ = scanned_ > at_ ? scanned_ : at_;
+  scanned_ = std::max(scanned_, at_);
   const size_t end = input.find('\r', scanned_);
   if (end != std::string_view::npos && end - at_ > bounds_.inline_bytes) {
     return Line::kTooLong;
   }
   if (end == std::string_view::npos || end + 1 >= input.size()) {
     scanned_ = end == std::string_view::npos ? input.size() : end;
-    return input.size() - at_ > bounds_.inline_bytes ? Line::kTooLong : Line::kMore;
+    if (input.size() - at_ > bounds_.inline_bytes) {
+      return Line::kTooLong;
+    }
+    return Line::kMore;
   }
   line = input.substr(at_, end - at_);
   at_ = end + 2;  // like Redis, assume that '\n' follows the '\r'
@@ -229,7 +237,10 @@ Parser::Outcome Parser::read_count(std::string_view input) {
   std::string_view line;
   const Line found = find_line(input, line);
   if (found != Line::kWhole) {
-    return found == Line::kMore ? more(input.size() + 1) : fail("too big mbulk count string");
+    if (found != Line::kMore) {
+      return fail("too big mbulk count string");
+    }
+    return more(input.size() + 1);
   }
   int64_t count = 0;
   if (!parse_integer(line.substr(1), count) || count > bounds_.arguments) {
@@ -244,7 +255,10 @@ Parser::Outcome Parser::read_length(std::string_view input) {
   std::string_view line;
   const Line found = find_line(input, line);
   if (found != Line::kWhole) {
-    return found == Line::kMore ? more(input.size() + 1) : fail("too big bulk count string");
+    if (found != Line::kMore) {
+      return fail("too big bulk count string");
+    }
+    return more(input.size() + 1);
   }
   if (line.empty() || line.front() != '$') {
     const char got = line.empty() ? '\r' : line.front();
@@ -284,7 +298,7 @@ Parser::Outcome Parser::read_piece(std::string_view input) {
 }
 
 Parser::Outcome Parser::next_inline(std::string_view input) {
-  scanned_ = scanned_ > at_ ? scanned_ : at_;
+  scanned_ = std::max(scanned_, at_);
   const size_t line_end = input.find('\n', scanned_);
   const size_t known = line_end == std::string_view::npos ? input.size() : line_end;
   if (known - at_ > bounds_.inline_bytes) {

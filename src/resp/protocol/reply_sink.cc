@@ -17,10 +17,14 @@ class PageEnd final : public verb::QuietSink {
  public:
   void begin_object(const Field&) override { is_new_ = true; }
   void text(const Field&, std::string_view value) override {
-    last_ = std::exchange(is_new_, false) ? value : last_;
+    if (std::exchange(is_new_, false)) {
+      last_ = value;
+    }
   }
   void flag(const Field& field, bool value) override {
-    has_more_ = field.name == "more" ? value : has_more_;
+    if (field.name == "more") {
+      has_more_ = value;
+    }
   }
   [[nodiscard]] std::string_view next() const { return has_more_ ? last_ : std::string_view(); }
 

@@ -104,7 +104,12 @@ void WordsSource::take_options(Arguments arguments) {
       return note(syntax_error(", " + std::string(word_of(*field)) + " is given twice"));
     }
     const bool is_bare = field->type == FieldType::kFlag && !field->is_optional;
-    uint64_t values = is_bare ? 0 : field->type == FieldType::kPairs ? 2 : 1;
+    uint64_t values = 1;
+    if (is_bare) {
+      values = 0;
+    } else if (field->type == FieldType::kPairs) {
+      values = 2;
+    }
     if (has_structs(*field) && (++at == arguments.size() || !read_count(arguments[at], values))) {
       return note(syntax_error());
     }
@@ -120,13 +125,18 @@ const WordsSource::Given* WordsSource::find(const Field& field) const {
   const auto found = std::find_if(given_.begin(), given_.end(), [&field](const Given& given) {
     return given.name == field.name;
   });
-  return found == given_.end() ? nullptr : &*found;
+  if (found == given_.end()) {
+    return nullptr;
+  }
+  return &*found;
 }
 
 std::optional<std::string_view> WordsSource::text(const Field& field) {
   const Given* const given = find(field);
-  return given == nullptr || given->words.empty() ? std::nullopt
-                                                  : std::optional(given->words.front());
+  if (given == nullptr || given->words.empty()) {
+    return std::nullopt;
+  }
+  return given->words.front();
 }
 
 std::optional<uint64_t> WordsSource::number(const Field& field) {
@@ -135,7 +145,10 @@ std::optional<uint64_t> WordsSource::number(const Field& field) {
   if (word.has_value() && !read_count(*word, number)) {
     note(not_an_integer());
   }
-  return word.has_value() ? std::optional(number) : std::nullopt;
+  if (!word.has_value()) {
+    return std::nullopt;
+  }
+  return number;
 }
 
 std::optional<Duration> WordsSource::duration(const Field& field) {
@@ -144,8 +157,10 @@ std::optional<Duration> WordsSource::duration(const Field& field) {
     note(not_an_integer());
     return std::nullopt;
   }
-  return millis.has_value() ? std::optional(Duration::millis(static_cast<int64_t>(*millis)))
-                            : std::nullopt;
+  if (!millis.has_value()) {
+    return std::nullopt;
+  }
+  return Duration::millis(static_cast<int64_t>(*millis));
 }
 
 std::optional<bool> WordsSource::flag(const Field& field) {

@@ -159,7 +159,9 @@ void Feed::read_replica(GroupId group, const kv::State& state, Revision after) {
     page.entries.push_back({entry.keyspace, change});
     return true;
   });
-  page.through = is_complete ? end : page.through;
+  if (is_complete) {
+    page.through = end;
+  }
   deliver(group, after, page);
 }
 
@@ -204,7 +206,13 @@ void Feed::end_question(GroupId group, bool is_answered) {
   Source& source = sources_[group];
   source.is_asking = false;
   source.rested_at = clock_.now() + kAskPause;
-  read_within(group, !is_answered ? kRetryPause : source.is_stale ? kAskPause : kCheckInterval);
+  if (!is_answered) {
+    read_within(group, kRetryPause);
+  } else if (source.is_stale) {
+    read_within(group, kAskPause);
+  } else {
+    read_within(group, kCheckInterval);
+  }
 }
 
 void Feed::deliver(GroupId group, Revision after, const kv::Trailed& page) {

@@ -79,7 +79,10 @@ class Feed final : private state::AppliedListener {
   void read_within(GroupId group, Duration time);
   void read_replica(GroupId group, const kv::State& state, Revision after);
   [[nodiscard]] const kv::History& history_of(const kv::State& state) const {
-    return only_messages_ ? state.messages() : state.history();
+    if (only_messages_) {
+      return state.messages();
+    }
+    return state.history();
   }
   void ask_leader(GroupId group, Revision after);
   void skip_lost(GroupId group, Revision after);

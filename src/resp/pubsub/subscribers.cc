@@ -42,7 +42,10 @@ std::string_view name_in(std::string_view topic) { return topic.substr(1); }
 // Prefixes `word` with the letter of the subscription kind. For example, "message" becomes
 // "pmessage" for a pattern and "smessage" for a shard channel.
 std::string with_letter(Subscription kind, std::string_view word) {
-  return kind == Subscription::kChannel ? std::string(word) : topic_of(kind, word);
+  if (kind == Subscription::kChannel) {
+    return std::string(word);
+  }
+  return topic_of(kind, word);
 }
 
 bool is_for_invalidations(std::string_view topic) {
@@ -164,7 +167,10 @@ void Subscriber::clear() {
 
 size_t Subscriber::count(Kind kind) const {
   const auto found = counts_.find(kind);
-  return found == counts_.end() ? 0 : found->second;
+  if (found == counts_.end()) {
+    return 0;
+  }
+  return found->second;
 }
 
 // ---- Subscribers: commands ----------------------------------------------------------------------
@@ -190,8 +196,12 @@ std::string_view Subscribers::limit_error(const Subscriber& subscriber, Kind kin
       return "TOOLARGE a channel or a pattern must have at most 4096 bytes";
     }
     bytes += bytes_of(name);
-    weight += kind == Kind::kPattern ? weight_of(name) : 0;
-    own += subscriber.topics().contains(topic_of(kind, name)) ? 0 : 1;
+    if (kind == Kind::kPattern) {
+      weight += weight_of(name);
+    }
+    if (!subscriber.topics().contains(topic_of(kind, name))) {
+      ++own;
+    }
   }
   if (own > kConnectionSubscriptionsMax) {
     return "TOOLARGE a connection can have at most 65536 subscriptions; use another connection";
@@ -209,7 +219,10 @@ std::string_view Subscribers::limit_error(const Subscriber& subscriber, Kind kin
   const bool is_behind = audience != audiences_.end() &&
                          audience->second.subscriptions != nullptr &&
                          audience->second.subscriptions->batches() > kUnwrittenBatchesMax;
-  return is_behind ? "BUSY too many subscriptions are pending on this node; try again later" : "";
+  if (is_behind) {
+    return "BUSY too many subscriptions are pending on this node; try again later";
+  }
+  return "";
 }
 
 void Subscribers::subscribe(Subscriber& subscriber, Kind kind, Arguments names, Ticket ticket) {
@@ -277,7 +290,9 @@ void Subscribers::add_to_topic(Subscriber& subscriber, const std::string& topic)
     pattern_weight_ += weight_of(name_in(topic));
   }
   entry.members.emplace(subscriber.connection().id(), &subscriber);
-  pattern_subscriptions_ += entry.pattern ? 1 : 0;
+  if (entry.pattern) {
+    ++pattern_subscriptions_;
+  }
   bytes_ += bytes_of(name_in(topic));
   if (!std::exchange(has_timer_, true)) {
     backend_.run_after(kRenewInterval, [this] { tick(); });
@@ -289,10 +304,14 @@ void Subscribers::remove_from_topic(Subscriber& subscriber, const std::string& t
   const auto found = topics.find(topic);
   Topic& entry = found->second;
   entry.members.erase(subscriber.connection().id());
-  pattern_subscriptions_ -= entry.pattern ? 1 : 0;
+  if (entry.pattern) {
+    --pattern_subscriptions_;
+  }
   bytes_ -= bytes_of(name_in(topic));
   if (entry.members.empty()) {
-    pattern_weight_ -= entry.pattern ? weight_of(name_in(topic)) : 0;
+    if (entry.pattern) {
+      pattern_weight_ -= weight_of(name_in(topic));
+    }
     topics.erase(found);
   }
 }

@@ -122,7 +122,9 @@ void Subscriptions::renew() {
   for (auto& [group, at] : renewed_) {
     is_lost_ = is_lost_ || now > at + kv::kListenerSilenceMax;
     const auto on_answer = [now, &renewed = at](const auto& result, const auto&) {
-      renewed = result.ok() ? std::max(renewed, now) : renewed;
+      if (result.ok()) {
+        renewed = std::max(renewed, now);
+      }
     };
     backend_.kv.listen(group, {listener_}, lifetime_.guard(on_answer));
   }

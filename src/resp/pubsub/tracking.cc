@@ -259,7 +259,10 @@ void Tracking::tick() {
 
 Tracker* Tracking::find(uint64_t connection) {
   const auto found = trackers_.find(connection);
-  return found == trackers_.end() ? nullptr : &found->second;
+  if (found == trackers_.end()) {
+    return nullptr;
+  }
+  return &found->second;
 }
 
 Tracking::Stats Tracking::stats() const {
@@ -287,8 +290,12 @@ void Tracking::before_read(uint64_t connection, uint64_t command, const redis::K
     } else if (tracker->options().mode != Tracker::Mode::kBroadcast &&
                scope.may(rights::kRead, use.key)) {
       std::set<uint64_t>& readers = readers_[{scope.keyspace(), std::string(use.key)}];
-      key_bytes_ += readers.empty() ? kTrackedBytes + use.key.size() : 0;
-      items_ += readers.insert(connection).second ? 1 : 0;
+      if (readers.empty()) {
+        key_bytes_ += kTrackedBytes + use.key.size();
+      }
+      if (readers.insert(connection).second) {
+        ++items_;
+      }
     }
   }
   set_keys_max(keys_max_);

@@ -22,7 +22,16 @@ struct TrackingWords {
   bool noloop = false;
 
   [[nodiscard]] Mode mode() const {
-    return bcast ? Mode::kBroadcast : optin ? Mode::kOptIn : optout ? Mode::kOptOut : Mode::kAll;
+    if (bcast) {
+      return Mode::kBroadcast;
+    }
+    if (optin) {
+      return Mode::kOptIn;
+    }
+    if (optout) {
+      return Mode::kOptOut;
+    }
+    return Mode::kAll;
   }
 };
 
@@ -30,11 +39,16 @@ std::string parse_tracking(Arguments arguments, TrackingWords& words) {
   for (size_t at = 3; at < arguments.size(); ++at) {
     const std::string_view word = arguments[at];
     const bool has_more = at + 1 < arguments.size();
-    bool* const flag = is_word(word, "bcast")    ? &words.bcast
-                       : is_word(word, "optin")  ? &words.optin
-                       : is_word(word, "optout") ? &words.optout
-                       : is_word(word, "noloop") ? &words.noloop
-                                                 : nullptr;
+    bool* flag = nullptr;
+    if (is_word(word, "bcast")) {
+      flag = &words.bcast;
+    } else if (is_word(word, "optin")) {
+      flag = &words.optin;
+    } else if (is_word(word, "optout")) {
+      flag = &words.optout;
+    } else if (is_word(word, "noloop")) {
+      flag = &words.noloop;
+    }
     if (flag != nullptr) {
       *flag = true;
     } else if (is_word(word, "prefix") && has_more) {
@@ -47,7 +61,10 @@ std::string parse_tracking(Arguments arguments, TrackingWords& words) {
       return kNotAnInteger;
     }
   }
-  return is_word(arguments[2], "on") || is_word(arguments[2], "off") ? "" : kSyntaxError;
+  if (is_word(arguments[2], "on") || is_word(arguments[2], "off")) {
+    return "";
+  }
+  return kSyntaxError;
 }
 
 std::string check_modes(const TrackingWords& words, const Tracker* before) {
@@ -132,9 +149,17 @@ std::string plan_tracking(Client& client, const TrackingWords& words, Tracker::O
   if (before != nullptr) {
     options.prefixes = before->options().prefixes;
   }
-  std::string error = words.redirect ? find_target(client, *words.redirect, options) : "";
-  error = error.empty() ? check_modes(words, before) : error;
-  return error.empty() ? add_prefixes(words.prefixes, options) : error;
+  std::string error;
+  if (words.redirect) {
+    error = find_target(client, *words.redirect, options);
+  }
+  if (error.empty()) {
+    error = check_modes(words, before);
+  }
+  if (error.empty()) {
+    return add_prefixes(words.prefixes, options);
+  }
+  return error;
 }
 
 }  // namespace
@@ -145,7 +170,9 @@ void start_client_tracking(Client& client, Arguments arguments, Ticket ticket) {
   TrackingWords words;
   Tracker::Options options;
   std::string error = parse_tracking(arguments, words);
-  error = error.empty() && is_on ? plan_tracking(client, words, options) : error;
+  if (error.empty() && is_on) {
+    error = plan_tracking(client, words, options);
+  }
   if (!error.empty()) {
     place_of(client, ticket).fail(error);
   } else if (is_on) {

@@ -39,7 +39,10 @@ Status file_error(const std::string& path) {
 // Names and paths are untrusted, so they are truncated, and escaped unless they are valid UTF-8.
 std::string shown(std::string_view text) {
   const std::string bounded(text.substr(0, kFieldBytesMax));
-  return is_utf8(bounded) ? bounded : percent_encode(bounded);
+  if (is_utf8(bounded)) {
+    return bounded;
+  }
+  return percent_encode(bounded);
 }
 
 // A line of the audit log, split into its body and its hash in the hash chain.
@@ -66,9 +69,14 @@ std::string next_chain(std::string_view before, std::string_view body) {
 uint64_t number_of(std::string_view body) {
   boost::system::error_code error;
   const json::value value = json::parse(std::string(body) + "}", error);
-  const json::value* number =
-      error || !value.is_object() ? nullptr : value.get_object().if_contains("line");
-  return number != nullptr && number->is_int64() ? static_cast<uint64_t>(number->get_int64()) : 0;
+  const json::value* number = nullptr;
+  if (!error && value.is_object()) {
+    number = value.get_object().if_contains("line");
+  }
+  if (number == nullptr || !number->is_int64()) {
+    return 0;
+  }
+  return static_cast<uint64_t>(number->get_int64());
 }
 
 // Describes the last complete line of an audit file. New lines are appended after that line.
@@ -116,7 +124,10 @@ uint64_t number_in(std::string_view name) {
   name.remove_prefix(kKeptName.size());
   name.remove_suffix(kKeptEnd.size());
   const auto [end, error] = std::from_chars(name.data(), name.data() + name.size(), number);
-  return error == std::errc() && end == name.data() + name.size() ? number : 0;
+  if (error == std::errc() && end == name.data() + name.size()) {
+    return number;
+  }
+  return 0;
 }
 
 // Reads the last line of the newest rotated file. The hash chain continues from that line if
@@ -316,7 +327,11 @@ Status AuditCheck::add(std::string_view text) {
   while (!text.empty()) {
     const size_t end = text.find('\n');
     RETURN_IF_ERROR(add_line(text.substr(0, end)));
-    text = end == std::string_view::npos ? std::string_view() : text.substr(end + 1);
+    if (end == std::string_view::npos) {
+      text = std::string_view();
+    } else {
+      text = text.substr(end + 1);
+    }
   }
   return Status::success();
 }
@@ -346,7 +361,9 @@ Status AuditCheck::add_line(std::string_view whole) {
   if (next_chain(chain_, line.body) != line.chain) {
     return broken(number, "does not match the hash chain");
   }
-  first_ = first_ == 0 ? number : first_;
+  if (first_ == 0) {
+    first_ = number;
+  }
   last_ = number;
   chain_ = line.chain;
   is_within_ = is_within_ || chain_ == known_.within;

@@ -170,7 +170,10 @@ Status write_new_file(const std::string& path, std::string_view content, mode_t 
   }
   const bool written =
       ::write(file, content.data(), content.size()) == std::ssize(content) && ::fsync(file) == 0;
-  const Status status = written ? Status::success() : creation_error(path);
+  Status status;
+  if (!written) {
+    status = creation_error(path);
+  }
   ::close(file);
   return status;
 }

@@ -114,17 +114,19 @@ void NodeGate::note(std::string_view caller, std::string_view peer, std::string_
 
 // The root token cannot be revoked, so it can save the data even if the meta group is lost.
 Status NodeGate::may_trust(const Caller& caller) const {
-  return &caller != root_.get() && parts_.node.requests().refuses_clients()
-             ? Status(Code::kUnavailable,
-                      node::Requests::kRightsUnconfirmed + std::string(", or use the root token"))
-             : Status::success();
+  if (&caller != root_.get() && parts_.node.requests().refuses_clients()) {
+    return Status(Code::kUnavailable,
+                  node::Requests::kRightsUnconfirmed + std::string(", or use the root token"));
+  }
+  return Status::success();
 }
 
 Status NodeGate::may_change() const {
-  return parts_.audit.failed()
-             ? Status(Code::kUnavailable,
-                      "this node cannot write its audit log, so it rejects all changes")
-             : Status::success();
+  if (parts_.audit.failed()) {
+    return Status(Code::kUnavailable,
+                  "this node cannot write its audit log, so it rejects all changes");
+  }
+  return Status::success();
 }
 
 void NodeGate::poll(Instant now) {
@@ -226,7 +228,10 @@ bool NodeGate::is_token(const listener::Credentials& credentials) {
 std::string NodeGate::home_of(const listener::Credentials& credentials, const Caller& caller) {
   const Known* const known =
       find(is_token(credentials) ? Kind::kToken : Kind::kUser, caller.name());
-  return known == nullptr ? "" : known->home;
+  if (known == nullptr) {
+    return "";
+  }
+  return known->home;
 }
 
 void NodeGate::admit(const listener::Credentials& credentials, std::string_view peer,
@@ -300,8 +305,12 @@ void NodeGate::admit_user(const listener::Credentials& credentials, std::string_
     if (check.fingerprint == fingerprint && check.hash == hash) {
       return check.waiting.push_back(std::move(done));
     }
-    of_address += check.address == address ? 1 : 0;
-    of_user += check.address == address && check.credentials.user == credentials.user ? 1 : 0;
+    if (check.address == address) {
+      ++of_address;
+    }
+    if (check.address == address && check.credentials.user == credentials.user) {
+      ++of_user;
+    }
   }
   if (checks_.size() >= kChecksMax || of_address >= kChecksPerAddress ||
       of_user >= kChecksPerUser) {
@@ -364,10 +373,14 @@ void NodeGate::end_check(const Result<CallerRef>& result) {
   checks_.pop_front();
   // Serve addresses round-robin, and likewise the users of one address. The new order is: checks
   // from other addresses, then other users at this address, then the user who was just served.
-  const auto rank = [&ended](const Check& check) {
-    return check.address != ended.address                     ? 0
-           : check.credentials.user != ended.credentials.user ? 1
-                                                              : 2;
+  const auto rank = [&ended](const Check& check) -> int {
+    if (check.address != ended.address) {
+      return 0;
+    }
+    if (check.credentials.user != ended.credentials.user) {
+      return 1;
+    }
+    return 2;
   };
   checks_.sort([&rank](const Check& a, const Check& b) { return rank(a) < rank(b); });
   if (!checks_.empty()) {

@@ -20,10 +20,12 @@ Status check_name(std::string_view name) {
                      name.find_first_not_of(
                          "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789"
                          ".-_@") == std::string_view::npos;
-  return plain && name != "root" ? Status::success()
-                                 : Status(Code::kInvalidArgument,
-                                          "a name must consist of 1 to 64 letters, digits or "
-                                          "characters from '.-_@', and must not be 'root'");
+  if (!plain || name == "root") {
+    return Status(Code::kInvalidArgument,
+                  "a name must consist of 1 to 64 letters, digits or "
+                  "characters from '.-_@', and must not be 'root'");
+  }
+  return Status::success();
 }
 
 }  // namespace
@@ -67,8 +69,11 @@ void NodeAccess::list(Kind kind, const std::string& after, state::ReadMode mode,
       query, mode, [done = std::move(done)](meta::Answer answer, const state::Origin&) mutable {
         const auto* found = answer.ok() ? std::get_if<meta::PrincipalList>(&*answer) : nullptr;
         if (found == nullptr) {
-          done(answer.ok() ? Status(Code::kInternal, "unexpected type of response")
-                           : answer.status());
+          if (answer.ok()) {
+            done(Status(Code::kInternal, "unexpected type of response"));
+          } else {
+            done(answer.status());
+          }
           return;
         }
         done(AccessPage{found->principals, found->more});

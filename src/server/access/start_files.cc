@@ -61,24 +61,35 @@ Status check_directory(const std::string& data) {
   if (!std::filesystem::is_directory(path, error)) {
     return wrong("is not a directory");
   }
-  return ::access(path.c_str(), W_OK | X_OK) == 0 ? Status::success() : wrong("cannot be written");
+  if (::access(path.c_str(), W_OK | X_OK) != 0) {
+    return wrong("cannot be written");
+  }
+  return Status::success();
 }
 
 }  // namespace
 
 Status check_acceptance(const StartFiles& files) {
   const auto context = os::make_tls({files.authority, files.certificate, files.key});
-  const Status status = context.ok() ? os::check_own_certificate(**context, files.node) : Status();
-  return status.ok() ? status
-                     : status.saying("other nodes refuse the certificate " + files.certificate +
-                                     ", because " + status.message());
+  Status status;
+  if (context.ok()) {
+    status = os::check_own_certificate(**context, files.node);
+  }
+  if (!status.ok()) {
+    return status.saying("other nodes refuse the certificate " + files.certificate + ", because " +
+                         status.message());
+  }
+  return status;
 }
 
 Status check_files(const StartFiles& files) {
   std::string problems;
   const auto collect = [&problems](const Status& status, const std::string& prefix) {
     if (!status.ok()) {
-      problems += (problems.empty() ? "" : "\n") + prefix + status.message();
+      if (!problems.empty()) {
+        problems += "\n";
+      }
+      problems += prefix + status.message();
     }
   };
   collect(check_directory(files.data), "");
@@ -99,7 +110,10 @@ Status check_files(const StartFiles& files) {
   if (files.root_token.has_value()) {
     collect(read_root_token(*files.root_token).status(), "");
   }
-  return problems.empty() ? Status::success() : Status(Code::kInvalidArgument, problems);
+  if (!problems.empty()) {
+    return Status(Code::kInvalidArgument, problems);
+  }
+  return Status::success();
 }
 
 }  // namespace quorate::server

@@ -80,7 +80,10 @@ Result<std::string> without_skipped(const raft::Entry& entry, const node::CrashG
   if (is_cut && position <= cutoff->position) {
     return Status(Code::kNotFound, "the log has no command " + cutoff->text());
   }
-  return kept.empty() ? std::string(payload.substr(0, 1)) : kept.build();
+  if (kept.empty()) {
+    return std::string(payload.substr(0, 1));
+  }
+  return kept.build();
 }
 
 std::string group_name(GroupId group) { return "group " + std::to_string(group.value()); }
@@ -129,7 +132,10 @@ Status check_not_beyond(const node::CommandId& cutoff, node::Group& group, NodeI
 
 uint64_t Backups::cluster() const {
   const meta::Map* const map = parts_.placement.map();
-  return map == nullptr ? 0 : map->settings.identity;
+  if (map == nullptr) {
+    return 0;
+  }
+  return map->settings.identity;
 }
 
 // ---- positions ----------------------------------------------------------------------------------
@@ -203,7 +209,9 @@ void Backups::ask_data_groups(Position position, const Cutoffs& halted,
   for (uint32_t number = 1; number <= parts_.node.groups(); ++number) {
     ask_index(GroupId(number), halted, [this, all, number, halted, finish](Result<Index> index) {
       all->position.indexes[number] = index.ok() ? *index : Index();
-      all->failure = index.ok() ? all->failure : index.status();
+      if (!index.ok()) {
+        all->failure = index.status();
+      }
       if (--all->left == 0) {
         ask_index(meta::kMetaGroup, halted, finish);
       }
@@ -313,21 +321,27 @@ void Backups::read_from(const Read& read, std::vector<NodeId> nodes, Status fail
   if (node == parts_.node.id()) {
     return on_result(read_here(read));
   }
-  parts_.node.requests().ask(
-      node, encode_read(read), kReadTimeout,
-      [alive = alive_, node, on_result = std::move(on_result)](const Status& asked,
-                                                               std::string_view answer) mutable {
-        if (!*alive) {
-          return;
-        }
-        Reader reader(answer);
-        const Status status =
-            asked.ok() ? state::decode_status(reader)
-                       : Status(Code::kUnavailable,
-                                "node " + std::to_string(node.value()) + " does not respond");
-        on_result(status.ok() ? Result<std::string>(std::string(reader.rest()))
-                              : Result<std::string>(status));
-      });
+  parts_.node.requests().ask(node, encode_read(read), kReadTimeout,
+                             [alive = alive_, node, on_result = std::move(on_result)](
+                                 const Status& asked, std::string_view answer) mutable {
+                               if (!*alive) {
+                                 return;
+                               }
+                               Reader reader(answer);
+                               Status status;
+                               if (asked.ok()) {
+                                 status = state::decode_status(reader);
+                               } else {
+                                 status = Status(
+                                     Code::kUnavailable,
+                                     "node " + std::to_string(node.value()) + " does not respond");
+                               }
+                               if (status.ok()) {
+                                 on_result(std::string(reader.rest()));
+                               } else {
+                                 on_result(status);
+                               }
+                             });
 }
 
 std::string Backups::answer(std::string_view question) {
@@ -347,7 +361,10 @@ std::string Backups::answer(std::string_view question) {
   }
   std::string answer;
   state::encode_status(result.status(), answer);
-  return result.ok() ? answer.append(*result) : answer;
+  if (!result.ok()) {
+    return answer;
+  }
+  return answer.append(*result);
 }
 
 // ---- reading the local replica ------------------------------------------------------------------
@@ -363,15 +380,19 @@ Result<std::string> Backups::read_here(const Read& read) {
   }
   node::Group* const group = parts_.node.group(read.group);
   if (read.kind == Read::Kind::kCheck) {
-    RETURN_IF_ERROR(group == nullptr ? Status::success()
-                                     : check_not_beyond(*read.cutoff, *group, parts_.node.id()));
+    if (group != nullptr) {
+      RETURN_IF_ERROR(check_not_beyond(*read.cutoff, *group, parts_.node.id()));
+    }
     return std::string();
   }
   if (read.kind != Read::Kind::kSnapshot) {
     if (group == nullptr) {
       return Status(Code::kNotFound, "this node has no replica of " + group_name(read.group));
     }
-    return read.kind == Read::Kind::kOpen ? open(read, *group) : read_log(read, *group);
+    if (read.kind == Read::Kind::kOpen) {
+      return open(read, *group);
+    }
+    return read_log(read, *group);
   }
   if (backup == backups_.end() || !backup->second.snapshots.contains(read.group) ||
       backup->second.snapshots[read.group].file == nullptr) {
@@ -661,7 +682,11 @@ void Backups::find_revision(GroupId group, UniqueFunction<void(Result<Revision>)
   parts_.kv.stats_of(
       group, {}, {},
       [done = std::move(done)](const Result<kv::Usage>& usage, const state::Origin&) mutable {
-        done(usage.ok() ? Result<Revision>(usage->revision) : Result<Revision>(usage.status()));
+        if (usage.ok()) {
+          done(usage->revision);
+        } else {
+          done(usage.status());
+        }
       });
 }
 

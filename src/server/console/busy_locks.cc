@@ -102,9 +102,12 @@ class LockReader {
     }
     json.begin_object();
     http::write_bytes("name", name, json);
-    const lock::Mode mode = !details->holders.empty()   ? details->holders.front().mode
-                            : !details->waiters.empty() ? details->waiters.front().mode
-                                                        : lock::Mode::kExclusive;
+    lock::Mode mode = lock::Mode::kExclusive;
+    if (!details->holders.empty()) {
+      mode = details->holders.front().mode;
+    } else if (!details->waiters.empty()) {
+      mode = details->waiters.front().mode;
+    }
     json.field("mode", lock::name_of(mode));
     if (details->limit != 0) {
       json.field("limit", details->limit).field("used", details->used);
@@ -175,7 +178,10 @@ std::string BusyLocks::answer(std::string_view question) const {
   asked.domain = reader.id<lock::DomainId>();
   asked.limit = std::min(reader.varint(), kRowsMax);
   asked.prefix = std::string(reader.bytes());
-  return is_kind && reader.done() ? query_local(asked) : "";
+  if (is_kind && reader.done()) {
+    return query_local(asked);
+  }
+  return "";
 }
 
 std::string BusyLocks::query_local(const Question& question) const {
@@ -223,8 +229,10 @@ Status BusyLocks::ask(const http::Request& request, const http::Responder& respo
   }
   const http::ClusterStatus status = admin_.status();
   const GroupId group = locks_.group_of(question.domain);
-  const NodeId leader =
-      group.value() < status.groups.size() ? status.groups[group.value()].leader : NodeId();
+  NodeId leader;
+  if (group.value() < status.groups.size()) {
+    leader = status.groups[group.value()].leader;
+  }
   const Status nobody(Code::kUnavailable, "the lock domain's Raft group has no leader now");
   if (leader.none() || leader == status.node) {
     return nobody;

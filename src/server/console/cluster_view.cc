@@ -48,9 +48,11 @@ void History::add(int64_t second, const TrafficPoints& points) {
       worst.requests = 0;  // marks the minute as having data
     }
     if (point.p99_micros != TrafficPoint::kNone) {
-      worst.p99_micros = worst.p99_micros == TrafficPoint::kNone
-                             ? point.p99_micros
-                             : std::max(worst.p99_micros, point.p99_micros);
+      if (worst.p99_micros == TrafficPoint::kNone) {
+        worst.p99_micros = point.p99_micros;
+      } else {
+        worst.p99_micros = std::max(worst.p99_micros, point.p99_micros);
+      }
     }
   }
 }
@@ -94,7 +96,10 @@ void History::write_series(std::string_view name, const Ring& ring, int64_t afte
     if (point.second <= after) {
       continue;
     }
-    for (next = next == 0 ? point.second : next; next < point.second; next += ring.step) {
+    if (next == 0) {
+      next = point.second;
+    }
+    for (; next < point.second; next += ring.step) {
       json.null();
     }
     next = point.second + ring.step;
@@ -139,7 +144,10 @@ void put_groups(const http::ClusterStatus& status, Values& values) {
   size_t count = 0;
   for (const http::GroupStatus& group : status.groups) {
     if (group.leader.none() && ++count <= kLeaderlessShown) {
-      leaderless += (leaderless.empty() ? "" : ",") + std::to_string(group.id.value());
+      if (!leaderless.empty()) {
+        leaderless += ",";
+      }
+      leaderless += std::to_string(group.id.value());
     }
   }
   values["groups"] = std::to_string(status.groups.size());
@@ -147,7 +155,10 @@ void put_groups(const http::ClusterStatus& status, Values& values) {
   values["leaderless_groups"] = "[" + leaderless + "]";
   std::string warnings;
   for (const std::string& warning : status.warnings) {
-    warnings += (warnings.empty() ? "" : ",") + json_of(std::string_view(warning));
+    if (!warnings.empty()) {
+      warnings += ",";
+    }
+    warnings += json_of(std::string_view(warning));
   }
   values["warnings"] = "[" + warnings + "]";
   values["generation"] = std::to_string(status.generation);
@@ -176,7 +187,13 @@ struct Cell {
       return leaderless ? 'n' : 'b';
     }
     if (led == 0 || led == groups) {
-      return groups == 0 ? '.' : led == 0 ? 'f' : 'L';
+      if (groups == 0) {
+        return '.';
+      }
+      if (led == 0) {
+        return 'f';
+      }
+      return 'L';
     }
     return static_cast<char>('0' + std::max<size_t>(led * 10 / groups, 1));
   }
@@ -195,7 +212,10 @@ void ClusterView::forget_silent(Instant now) {
 
 const NodeSample* ClusterView::of(NodeId node) const {
   const auto found = nodes_.find(node);
-  return found == nodes_.end() ? nullptr : &found->second.sample;
+  if (found == nodes_.end()) {
+    return nullptr;
+  }
+  return &found->second.sample;
 }
 
 // Merges the latencies of a service from all nodes. For ServiceId::kNode, it merges all services.
@@ -279,8 +299,11 @@ void ClusterView::put_nodes(const http::ClusterStatus& status, Values& values) c
     values[path + "lag"] = std::to_string(lag == lags.end() ? 0 : lag->second.millis());
     values[path + "cpu"] = std::to_string((sample->cpu_permille + 5) / 10);
     values[path + "memory"] = std::to_string(sample->memory_bytes >> 20 << 20);
-    values[path + "sync"] =
-        sample->sync == Duration() ? "null" : std::to_string(sample->sync.micros());
+    if (sample->sync == Duration()) {
+      values[path + "sync"] = "null";
+    } else {
+      values[path + "sync"] = std::to_string(sample->sync.micros());
+    }
     values[path + "started"] = std::to_string(sample->started.millis());
     values[path + "version"] = json_of(std::string_view(sample->version));
     values[path + "trips"] = json_of_trips(*sample);
@@ -340,7 +363,9 @@ std::string ClusterView::cells_of(NodeId node, const http::ClusterStatus& status
     }
     Cell& cell = cells[i * cells.size() / groups];
     ++cell.groups;
-    cell.led += group.leader == node ? 1 : 0;
+    if (group.leader == node) {
+      ++cell.led;
+    }
     cell.leaderless = cell.leaderless || group.leader.none();
     cell.behind = cell.behind || (group.leader != node && behind.contains(group.id));
   }

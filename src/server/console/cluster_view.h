@@ -103,7 +103,10 @@ class ClusterView {
   // Returns the node's latest sample if it arrived after `since`, and otherwise null.
   [[nodiscard]] const NodeSample* of(NodeId node, Instant since) const {
     const auto found = nodes_.find(node);
-    return found != nodes_.end() && found->second.at > since ? &found->second.sample : nullptr;
+    if (found == nodes_.end() || found->second.at <= since) {
+      return nullptr;
+    }
+    return &found->second.sample;
   }
   // The groups whose leaders report that the node lags.
   [[nodiscard]] std::set<GroupId> behind_of(NodeId node) const;

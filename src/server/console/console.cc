@@ -148,10 +148,16 @@ std::string Console::answer(std::string_view question) const {
       question.starts_with(static_cast<char>(kAsksForSentinel)) ||
       question.starts_with(static_cast<char>(kAsksForInterrupt)) ||
       question.starts_with(static_cast<char>(kAsksForPause))) {
-    return redis_ ? redis_(question) : "";
+    if (!redis_) {
+      return "";
+    }
+    return redis_(question);
   }
   if (question.starts_with(static_cast<char>(kAsksForSlowLog))) {
-    return redis_ ? redis_(question) : "[]";
+    if (redis_) {
+      return redis_(question);
+    }
+    return "[]";
   }
   if (const auto handler = handlers_.find(Reader(question).u8()); handler != handlers_.end()) {
     return handler->second(question);

@@ -37,7 +37,9 @@ std::string text_of(const std::vector<GroupId>& groups) {
   }
   std::string text = groups.size() == 1 ? "group " : "groups ";
   for (size_t i = 0; i < groups.size(); ++i) {
-    text += i == 0 ? "" : i + 1 == groups.size() ? " and " : ", ";
+    if (i != 0) {
+      text += i + 1 == groups.size() ? " and " : ", ";
+    }
     text += std::to_string(groups[i].value());
   }
   return text;
@@ -45,8 +47,10 @@ std::string text_of(const std::vector<GroupId>& groups) {
 
 std::string seconds_of(Duration duration) {
   const int64_t tenths = (duration.millis() + 50) / 100;
-  return tenths >= 100 ? std::to_string(tenths / 10) + " s"
-                       : std::to_string(tenths / 10) + "." + std::to_string(tenths % 10) + " s";
+  if (tenths >= 100) {
+    return std::to_string(tenths / 10) + " s";
+  }
+  return std::to_string(tenths / 10) + "." + std::to_string(tenths % 10) + " s";
 }
 
 void replace(std::string& text, std::string_view mark, const std::string& value) {
@@ -114,10 +118,17 @@ void EventWatch::check_leaders(const StatusUpdate& update) {
   }
   std::string detail;
   for (const NodeId node : before) {
-    detail += (detail.empty() ? "" : ". ") + title_of(node) +
-              (!is_alive(update.status, node) ? " does not respond"
-               : won.size() == 1              ? " led it before"
-                                              : " led before");
+    if (!detail.empty()) {
+      detail += ". ";
+    }
+    detail += title_of(node);
+    if (!is_alive(update.status, node)) {
+      detail += " does not respond";
+    } else if (won.size() == 1) {
+      detail += " led it before";
+    } else {
+      detail += " led before";
+    }
   }
   add(Weight::kNote, "leader", title_of(update.status.node) + " leads " + text_of(won),
       std::move(detail));
@@ -145,14 +156,19 @@ void EventWatch::check_leaderless(const StatusUpdate& update) {
       const auto dead = group.voters.size() - static_cast<size_t>(std::count_if(
                                                   group.voters.begin(), group.voters.end(), alive));
       const std::string all = count_of(group.voters.size(), "replica", "replicas");
-      detail = dead == 0 ? "All " + all + " respond, but some may be halted or have lost data"
-                         : std::to_string(dead) + " of " + all + " do not respond";
+      if (dead == 0) {
+        detail = "All " + all + " respond, but some may be halted or have lost data";
+      } else {
+        detail = std::to_string(dead) + " of " + all + " do not respond";
+      }
     }
   }
   if (!lost.empty()) {
     const std::string verb = lost.size() == 1 ? " has no leader" : " have no leader";
     std::string title = text_of(lost) + verb;
-    title[0] = title[0] == 'g' ? 'G' : title[0];
+    if (title[0] == 'g') {
+      title[0] = 'G';
+    }
     add(Weight::kFailure, "leaderless", std::move(title), std::move(detail));
   }
 }

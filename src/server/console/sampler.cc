@@ -84,7 +84,10 @@ std::optional<Traffic> Meter::traffic_of(const Metrics::Series& series) const {
     return traffic_of_command(label_of(series.labels, "command"));
   }
   const auto route = routes_.find(label_of(series.labels, "route"));
-  return route == routes_.end() ? std::nullopt : std::optional<Traffic>(route->second);
+  if (route == routes_.end()) {
+    return std::nullopt;
+  }
+  return route->second;
 }
 
 void RecentHistogram::add_sample(const Histogram& total) {
@@ -95,7 +98,10 @@ void RecentHistogram::add_sample(const Histogram& total) {
 }
 
 Histogram RecentHistogram::recent() const {
-  return totals_.empty() ? Histogram() : totals_.back().since(totals_.front());
+  if (totals_.empty()) {
+    return Histogram();
+  }
+  return totals_.back().since(totals_.front());
 }
 
 std::vector<ServiceSample> Meter::collect(Instant now) {
@@ -113,9 +119,11 @@ std::vector<ServiceSample> Meter::collect(Instant now) {
       return;
     }
     Total& total = totals[traffic->service];
-    total.requests += is_count                      ? series.counter->value()
-                      : series.name == kHttpSeconds ? series.histogram->count()
-                                                    : 0;
+    if (is_count) {
+      total.requests += series.counter->value();
+    } else if (series.name == kHttpSeconds) {
+      total.requests += series.histogram->count();
+    }
     if (!is_count && !traffic->waits && series.histogram->count() != 0) {
       total.latency.merge(*series.histogram);
     }

@@ -66,8 +66,10 @@ LedGroups inspect_led_groups(node::Node& node) {
 std::vector<verb::Incident> list_incidents(node::Node& node, EventWatch::Place at) {
   const auto& [group, id] = at;
   const state::LocalRead here = node.peek(group, id);
-  return here.machine == nullptr ? std::vector<verb::Incident>()
-                                 : info_of(id).incidents(*here.machine, here.now);
+  if (here.machine == nullptr) {
+    return {};
+  }
+  return info_of(id).incidents(*here.machine, here.now);
 }
 
 }  // namespace quorate::server

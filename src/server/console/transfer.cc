@@ -25,10 +25,11 @@ std::string answer_transfer(node::Node& node, std::string_view question) {
   Status status(Code::kCorrupted, "cannot decode a leadership transfer request");
   if (is_kind && reader.done()) {
     node::Group* const group = node.group(id);
-    status =
-        group != nullptr && group->leads()
-            ? group->transfer(target)
-            : Status(Code::kUnavailable, "the leader of the group has just changed; try again");
+    if (group != nullptr && group->leads()) {
+      status = group->transfer(target);
+    } else {
+      status = Status(Code::kUnavailable, "the leader of the group has just changed; try again");
+    }
   }
   std::string answer;
   Writer writer(answer);
@@ -44,7 +45,10 @@ Status read_transferred(std::string_view answer) {
   if (!reader.done() || !code) {
     return Status(Code::kUnknownOutcome, "cannot decode the response of the group's leader");
   }
-  return *code == Code::kOk ? Status::success() : Status(*code, std::move(message));
+  if (*code != Code::kOk) {
+    return Status(*code, std::move(message));
+  }
+  return Status::success();
 }
 
 }  // namespace quorate::server

@@ -59,9 +59,10 @@ void KeyspaceBacking::read(kv::KeyspaceId keyspace, std::string_view key, Loaded
                 return;
               }
               const Stamp expires = found->item.expires;
-              const Duration left = expires == Stamp::never()
-                                        ? Duration()
-                                        : std::max(expires - regions_.now(), Duration::millis(1));
+              Duration left;
+              if (expires != Stamp::never()) {
+                left = std::max(expires - regions_.now(), Duration::millis(1));
+              }
               done(Status(), {true, found->item.value, left});
             });
 }

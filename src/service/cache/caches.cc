@@ -37,15 +37,19 @@ kv::WriteOptions writing(const Region& region, const CallOptions& options) {
 
 kv::Lifetime lifetime_of(Duration ttl, const Region& region) {
   const Duration chosen = ttl == Duration() ? region.settings.ttl : ttl;
-  return chosen == Duration() ? kv::Lifetime() : kv::Lifetime::lasting(chosen);
+  if (chosen == Duration()) {
+    return kv::Lifetime();
+  }
+  return kv::Lifetime::lasting(chosen);
 }
 
 // The version of a value is the revision of its last write. The key-value store's per-key version
 // counter is unsuitable, because it starts at 1 again after the key has expired or was deleted.
 Entry entry_of(std::string_view key, const kv::Item& item) {
-  return item.value == kLoadingMark || item.is_collection()
-             ? Entry{.key = key}
-             : Entry{key, item.value, item.modified.value(), item.expires};
+  if (item.value == kLoadingMark || item.is_collection()) {
+    return Entry{.key = key};
+  }
+  return Entry{key, item.value, item.modified.value(), item.expires};
 }
 
 // Derives an idempotency key for item `at` of a batch from the idempotency key of the whole call.
@@ -64,17 +68,20 @@ CommandKey key_of_item(const CommandKey& key, size_t at) {
 // Combines the failures of two parts of a batch. A definite failure must not hide an unknown
 // outcome.
 Status worse_of(const Status& earlier, const Status& next) {
-  return next.ok() || earlier.code() == Code::kUnknownOutcome ? earlier : next;
+  if (next.ok() || earlier.code() == Code::kUnknownOutcome) {
+    return earlier;
+  }
+  return next;
 }
 
 // Returns the error for a batch that was only partly written, which is always an unknown outcome.
 // An error with Reason::kForgotten (the request is too old to be deduplicated) is passed on
 // unchanged, because that reason tells the client that a retry will not help.
 Status partly_done(const Status& failure) {
-  return failure.reason() == Reason::kForgotten
-             ? failure
-             : recoded(failure, Code::kUnknownOutcome,
-                       "some keys were written, and others were not: ");
+  if (failure.reason() == Reason::kForgotten) {
+    return failure;
+  }
+  return recoded(failure, Code::kUnknownOutcome, "some keys were written, and others were not: ");
 }
 
 // Returns a callback that takes a response of the key-value store, and passes its `count` (or its
@@ -82,8 +89,11 @@ Status partly_done(const Status& failure) {
 template <class T>
 auto counting(Caches::Done<Delete> done) {
   return [done = std::move(done)](const Result<T>& answer, const Origin& origin) mutable {
-    done(answer.ok() ? Result<Counted>(Counted{answer->count}) : Result<Counted>(answer.status()),
-         origin);
+    if (answer.ok()) {
+      done(Counted{answer->count}, origin);
+    } else {
+      done(answer.status(), origin);
+    }
   };
 }
 
@@ -106,16 +116,18 @@ Caches::Caches(Proposer& proposer)
 
 uint64_t Caches::run(const Get& verb, const Region& region, const CallOptions& options,
                      Done<Get> done) {
-  keys_.get(
-      {region.keyspace, verb.key}, reading(region, options),
-      [done = std::move(done)](const Result<kv::Found>& found, const Origin& origin) mutable {
-        if (!found.ok()) {
-          return done(found.status(), origin);
-        }
-        const Entry entry = entry_of({}, found->item);
-        done(entry.version != 0 ? Result<Entry>(entry) : Result<Entry>(Status(Reason::kNoSuchKey)),
-             origin);
-      });
+  keys_.get({region.keyspace, verb.key}, reading(region, options),
+            [done = std::move(done)](const Result<kv::Found>& found, const Origin& origin) mutable {
+              if (!found.ok()) {
+                return done(found.status(), origin);
+              }
+              const Entry entry = entry_of({}, found->item);
+              if (entry.version != 0) {
+                done(entry, origin);
+              } else {
+                done(Status(Reason::kNoSuchKey), origin);
+              }
+            });
   return 0;
 }
 
@@ -145,9 +157,11 @@ uint64_t Caches::run(const Put& verb, const Region& region, const CallOptions& o
               .lifetime = lifetime_of(verb.ttl, region)},
       writing(region, options),
       [done = std::move(done)](const Result<kv::Written>& written, const Origin& origin) mutable {
-        done(written.ok() ? Result<Written>(Written{written->revision.value()})
-                          : Result<Written>(written.status()),
-             origin);
+        if (written.ok()) {
+          done(Written{written->revision.value()}, origin);
+        } else {
+          done(written.status(), origin);
+        }
       });
   return 0;
 }
@@ -167,10 +181,13 @@ uint64_t Caches::run(const Cas& verb, const Region& region, const CallOptions& o
       [done = std::move(done)](const Result<kv::Written>& written, const Origin& origin) mutable {
         const bool has_changed = written.status().code() == Code::kPreconditionFailed ||
                                  written.status().code() == Code::kAlreadyExists;
-        done(written.ok()  ? Result<Swapped>(Swapped{true, written->revision.value()})
-             : has_changed ? Result<Swapped>(Swapped{false, 0})
-                           : Result<Swapped>(written.status()),
-             origin);
+        if (written.ok()) {
+          done(Swapped{true, written->revision.value()}, origin);
+        } else if (has_changed) {
+          done(Swapped{false, 0}, origin);
+        } else {
+          done(written.status(), origin);
+        }
       });
   return 0;
 }
@@ -207,9 +224,11 @@ uint64_t Caches::run(const CasMany& verb, const Region& region, const CallOption
             if (!all->failure.ok() && all->is_partly_done) {
               all->failure = partly_done(all->failure);
             }
-            all->done(all->failure.ok() ? Result<SwappedMany>(std::move(all->answer))
-                                        : Result<SwappedMany>(all->failure),
-                      origin);
+            if (all->failure.ok()) {
+              all->done(std::move(all->answer), origin);
+            } else {
+              all->done(all->failure, origin);
+            }
           }));
   }
   return 0;
@@ -276,15 +295,22 @@ void Caches::find_region(uint64_t id, const std::shared_ptr<Loading>& loading) {
       loading->verb->region, [this, id, loading](const Status& found, const Region& region) {
         const std::string_view key = loading->verb->key;
         const bool is_at_home = found.ok() && region.settings.is_at_home();
-        const Status status =
-            found.ok() ? KeyNeeds::permit(loading->caller.get(), region.keyspace, *loading->verb)
-                       : found;
+        Status status;
+        if (found.ok()) {
+          status = KeyNeeds::permit(loading->caller.get(), region.keyspace, *loading->verb);
+        } else {
+          status = found;
+        }
         if (!status.ok()) {
           end_attempt(id, loading, Result<Loaded>(status), Origin{});
           return;
         }
         loading->keyspace = region.keyspace;
-        loading->place = is_at_home ? homes_.place_of(region, key, loading->timeout) : nullptr;
+        if (is_at_home) {
+          loading->place = homes_.place_of(region, key, loading->timeout);
+        } else {
+          loading->place = nullptr;
+        }
         try_load(id, loading);
       });
 }
@@ -329,10 +355,11 @@ void Caches::load_at_home(uint64_t id, const std::shared_ptr<Loading>& loading) 
         }
         const bool has_value = found.state == HomeAnswer::State::kValue;
         if (!status.ok() || has_value) {
-          end_attempt(id, loading,
-                      status.ok() ? Result<Loaded>(Loaded{true, found.value, found.number, {}})
-                                  : Result<Loaded>(status),
-                      origin);
+          if (status.ok()) {
+            end_attempt(id, loading, Loaded{true, found.value, found.number, {}}, origin);
+          } else {
+            end_attempt(id, loading, status, origin);
+          }
           return;
         }
         homes_.claim(loading->place, loading->verb->lease,
@@ -340,10 +367,11 @@ void Caches::load_at_home(uint64_t id, const std::shared_ptr<Loading>& loading) 
                                                 const Origin& from) {
                        if (*alive) {
                          const LoadNumber load(answer.is_done ? answer.number : 0);
-                         end_attempt(id, loading,
-                                     claimed.ok() ? Result<Loaded>(Loaded{.load = load})
-                                                  : Result<Loaded>(claimed),
-                                     from);
+                         if (claimed.ok()) {
+                           end_attempt(id, loading, Loaded{.load = load}, from);
+                         } else {
+                           end_attempt(id, loading, claimed, from);
+                         }
                        }
                      });
       });
@@ -367,13 +395,14 @@ void Caches::claim(uint64_t id, const std::shared_ptr<Loading>& loading) {
                   return;
                 }
                 const bool is_late = written.status().code() == Code::kAlreadyExists;
-                end_attempt(
-                    id, loading,
-                    written.ok()
-                        ? Result<Loaded>(Loaded{.load = LoadNumber(written->revision.value())})
-                    : is_late ? Result<Loaded>(Loaded{})
-                              : Result<Loaded>(written.status()),
-                    origin);
+                if (written.ok()) {
+                  end_attempt(id, loading, Loaded{.load = LoadNumber(written->revision.value())},
+                              origin);
+                } else if (is_late) {
+                  end_attempt(id, loading, Loaded{}, origin);
+                } else {
+                  end_attempt(id, loading, written.status(), origin);
+                }
               });
 }
 
@@ -412,10 +441,13 @@ uint64_t Caches::run(const Store& verb, const Region& region, const CallOptions&
       writing(region, options),
       [done = std::move(done)](const Result<kv::Written>& written, const Origin& origin) mutable {
         const bool is_void = written.status().code() == Code::kPreconditionFailed;
-        done(written.ok() ? Result<Written>(Written{written->revision.value()})
-             : is_void    ? Result<Written>(Status(Code::kPreconditionFailed, kLoadAgain))
-                          : Result<Written>(written.status()),
-             origin);
+        if (written.ok()) {
+          done(Written{written->revision.value()}, origin);
+        } else if (is_void) {
+          done(Status(Code::kPreconditionFailed, kLoadAgain), origin);
+        } else {
+          done(written.status(), origin);
+        }
       });
   return 0;
 }
@@ -495,8 +527,11 @@ uint64_t Caches::run(const Info&, const Region& region, const CallOptions&, Done
   if (gather_) {
     gather_(region.keyspace, std::move(tell));
   } else {
-    tell(front_ == nullptr ? std::vector<Usage>()
-                           : std::vector<Usage>{usage_of(*front_, region.keyspace)});
+    if (front_ == nullptr) {
+      tell(std::vector<Usage>());
+    } else {
+      tell(std::vector<Usage>{usage_of(*front_, region.keyspace)});
+    }
   }
   return 0;
 }
@@ -510,8 +545,10 @@ using coherence::HomeRequest;
 bool has_value(const HomeAnswer& answer) { return answer.state == HomeAnswer::State::kValue; }
 
 Entry home_entry(std::string_view key, const HomeAnswer& answer) {
-  return has_value(answer) ? Entry{key, answer.value, answer.number, answer.expires}
-                           : Entry{.key = key};
+  if (has_value(answer)) {
+    return Entry{key, answer.value, answer.number, answer.expires};
+  }
+  return Entry{.key = key};
 }
 
 Duration home_ttl(Duration ttl, const Region& region) {
@@ -612,10 +649,13 @@ void Caches::run_at_home(const Get& verb, const Region& region, const CallOption
   homes_.get(homes_.place_of(region, verb.key, options.timeout),
              [done = std::move(done)](const Status& status, const HomeAnswer& answer,
                                       const Origin& origin) mutable {
-               done(!status.ok()        ? Result<Entry>(status)
-                    : has_value(answer) ? Result<Entry>(home_entry({}, answer))
-                                        : Result<Entry>(Status(Reason::kNoSuchKey)),
-                    origin);
+               if (!status.ok()) {
+                 done(status, origin);
+               } else if (has_value(answer)) {
+                 done(home_entry({}, answer), origin);
+               } else {
+                 done(Status(Reason::kNoSuchKey), origin);
+               }
              });
 }
 
@@ -645,7 +685,9 @@ void Caches::run_at_home(const PutMany& verb, const Region& region, const CallOp
     homes_.write(homes_.place_of(region, item.key, options.timeout),
                  {.value = item.value, .ttl = home_ttl(item.ttl, region), .once = id},
                  [all](const Status& status, const HomeAnswer& answer, const Origin& origin) {
-                   all->answer.count += answer.is_done ? 1 : 0;
+                   if (answer.is_done) {
+                     ++all->answer.count;
+                   }
                    all->arrive(status, origin);
                  });
   }
@@ -691,11 +733,13 @@ void Caches::run_at_home(const Store& verb, const Region& region, const CallOpti
                 .once = write_id_of(verb, options)},
                [done = std::move(done)](const Status& status, const HomeAnswer& answer,
                                         const Origin& origin) mutable {
-                 done(!status.ok() ? Result<Written>(status)
-                      : answer.is_done
-                          ? Result<Written>(Written{answer.number})
-                          : Result<Written>(Status(Code::kPreconditionFailed, kLoadAgain)),
-                      origin);
+                 if (!status.ok()) {
+                   done(status, origin);
+                 } else if (answer.is_done) {
+                   done(Written{answer.number}, origin);
+                 } else {
+                   done(Status(Code::kPreconditionFailed, kLoadAgain), origin);
+                 }
                });
 }
 

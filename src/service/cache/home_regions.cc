@@ -29,7 +29,10 @@ bool is_late(const Status& status, int overtaken) {
 // The backing store rejects an access (kPreconditionFailed) if it has seen a newer fencing number.
 // For a load, the client gets kUnavailable instead, because a load is safe to retry.
 Status outcome_of_load(const Status& status) {
-  return status.code() == Code::kPreconditionFailed ? recoded(status, Code::kUnavailable) : status;
+  if (status.code() == Code::kPreconditionFailed) {
+    return recoded(status, Code::kUnavailable);
+  }
+  return status;
 }
 
 // A write begins by asking the group leader to lock the key. Given the leader's response, returns
@@ -343,10 +346,13 @@ void HomeRegions::save_again(const PlaceRef& place, const Write& write, uint64_t
           return save_claimed(place, write, answer.number, std::move(done));
         }
         // The backing store has rejected the write, so it certainly had no effect.
-        done(status.ok() ? Status(Code::kPreconditionFailed,
-                                  "a later access to the key has superseded this write")
-                         : recoded(status, Code::kUnavailable),
-             {}, origin);
+        if (status.ok()) {
+          done(Status(Code::kPreconditionFailed,
+                      "a later access to the key has superseded this write"),
+               {}, origin);
+        } else {
+          done(recoded(status, Code::kUnavailable), {}, origin);
+        }
       });
 }
 
@@ -389,7 +395,9 @@ void HomeRegions::sweep(const Region& region, const HomeRequest& request, Durati
         [place, all = weak.lock()](const Status& status, const HomeAnswer& answer,
                                    const Origin& origin) {
           all->count += answer.count;
-          all->failure = status.ok() ? all->failure : status;
+          if (!status.ok()) {
+            all->failure = status;
+          }
           if (status.ok() && !answer.is_done) {
             all->step(place);
           } else if (--all->left == 0) {

@@ -68,7 +68,9 @@ void Moves::tell_groups(const Region& region, Stage stage, Done done) {
     keys_.proposer().propose(
         {.group = group, .service = ServiceId::kCache, .session = {}, .body = body},
         [all, alive = alive_](const Status& status, std::string_view, const Origin&) {
-          all->failure = status.ok() ? all->failure : status;
+          if (!status.ok()) {
+            all->failure = status;
+          }
           if (--all->left == 0 && *alive) {
             all->done(all->failure);
           }

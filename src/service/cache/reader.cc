@@ -151,7 +151,10 @@ Peeked peek(coherence::Front& front, const Region& region, std::string_view key,
   if (!front.hit(read, value)) {
     return Peeked::kNothing;
   }
-  return is_at_home ? value_at_home(value) : value_of_key(value);
+  if (is_at_home) {
+    return value_at_home(value);
+  }
+  return value_of_key(value);
 }
 
 }  // namespace quorate::service::cache

@@ -63,9 +63,11 @@ class ManyReads {
   [[nodiscard]] bool add_result(const Status& status, size_t bytes) {
     bytes_ += bytes;
     if (failure_.ok()) {
-      failure_ = bytes_ <= limits::kRequestBytesMax
-                     ? status
-                     : Status(Code::kTooLarge, "the values exceed the size limit of a request");
+      if (bytes_ <= limits::kRequestBytesMax) {
+        failure_ = status;
+      } else {
+        failure_ = Status(Code::kTooLarge, "the values exceed the size limit of a request");
+      }
     }
     return failure_.ok();
   }

@@ -66,8 +66,10 @@ Result<RedisAddress> parse_redis(std::string_view text) {
     return wrong("the port is not a number");
   }
   address.host = is_bracketed ? text.substr(1, text.size() - 2) : text;
-  return address.host.empty() ? Result<RedisAddress>(wrong("the host is missing"))
-                              : Result<RedisAddress>(address);
+  if (address.host.empty()) {
+    return wrong("the host is missing");
+  }
+  return address;
 }
 
 }  // namespace quorate::service::cache

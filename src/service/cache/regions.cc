@@ -25,7 +25,10 @@ Region region_of(const std::string& name, kv::KeyspaceId keyspace, const meta::O
 
 const meta::Object* object_in(const meta::Answer& answer) {
   const auto* const found = answer.ok() ? std::get_if<meta::ObjectFound>(&*answer) : nullptr;
-  return found == nullptr ? nullptr : &found->object;
+  if (found == nullptr) {
+    return nullptr;
+  }
+  return &found->object;
 }
 
 meta::ChangeObject change_of(const Region& region) {
@@ -71,7 +74,10 @@ Status check_backing(const Configure& wishes, const Settings& before, bool is_ne
     return Status(Code::kInvalidArgument, redis.empty() ? "'redis' must name the server"
                                                         : "'redis' requires 'backing' to be redis");
   }
-  return redis.empty() ? Status() : parse_redis(redis).status();
+  if (!redis.empty()) {
+    return parse_redis(redis).status();
+  }
+  return Status();
 }
 
 void apply_wishes(const Configure& wishes, Settings& settings) {
@@ -114,13 +120,18 @@ const Region* Regions::find_here(std::string_view name) {
     known_at_ = index;
   }
   const auto found = known_.find(name);
-  return found == known_.end() ? nullptr : &found->second;
+  if (found == known_.end()) {
+    return nullptr;
+  }
+  return &found->second;
 }
 
 Region Regions::here(const std::string& name, kv::KeyspaceId keyspace) const {
   const meta::State* const state = typed<meta::State>(catalogue().machine);
-  const std::optional<meta::Object> object =
-      state == nullptr ? std::nullopt : state->object(ServiceId::kCache, name);
+  std::optional<meta::Object> object;
+  if (state != nullptr) {
+    object = state->object(ServiceId::kCache, name);
+  }
   return region_of(name, keyspace, object.value_or(meta::Object()));
 }
 

@@ -26,7 +26,9 @@ void Savings::set_front(coherence::Front& front) {
   front_ = &front;
   front.on_unsaved([this] {
     const bool is_asleep = next_ == Instant::never();
-    next_ = is_asleep ? Instant() : next_;
+    if (is_asleep) {
+      next_ = Instant();
+    }
     if (is_asleep && wake_) {
       wake_();
     }
@@ -65,7 +67,11 @@ void Savings::poll(Instant now) {
                           }
                         });
   }
-  next_ = front_->store().has_unsaved() ? now + kSaveCheckInterval : Instant::never();
+  if (front_->store().has_unsaved()) {
+    next_ = now + kSaveCheckInterval;
+  } else {
+    next_ = Instant::never();
+  }
 }
 
 void Savings::save_region(const Region& region) {
@@ -144,7 +150,10 @@ void Savings::save(const Region& region, const Unsaved& write, Backing::Saved do
     return done(Status(Reason::kSettingsChanged), false);
   }
   const bool is_forever = write.expires == Stamp::never();
-  const Duration left = is_forever ? Duration() : write.expires - regions_.now();
+  Duration left;
+  if (!is_forever) {
+    left = write.expires - regions_.now();
+  }
   const bool is_removal = write.is_removal || (!is_forever && left <= Duration());
   ++in_flight_[write.region];
   homes_.backing_of(region)->save(

@@ -476,17 +476,20 @@ void Api::take_beats(GroupId group, const Result<Alive>& answer, const Origin& o
   const bool is_whole = answer.ok() && answer->lives.size() == beats.size();
   for (size_t at = 0; at < beats.size(); ++at) {
     if (!is_whole) {
-      beats[at].done(answer.ok() ? Status(Code::kCorrupted,
-                                          "the heartbeat response does not match the request")
-                                 : answer.status(),
-                     origin);
+      if (answer.ok()) {
+        beats[at].done(
+            Status(Code::kCorrupted, "the heartbeat response does not match the request"), origin);
+      } else {
+        beats[at].done(answer.status(), origin);
+      }
       continue;
     }
     const Alive::Life& life = answer->lives[at];
-    beats[at].done(life.number.none()
-                       ? Result<Owned>(lost())
-                       : Result<Owned>(Owned{life.number, false, life.lease_end, life.broken}),
-                   origin);
+    if (life.number.none()) {
+      beats[at].done(lost(), origin);
+    } else {
+      beats[at].done(Owned{life.number, false, life.lease_end, life.broken}, origin);
+    }
   }
 }
 

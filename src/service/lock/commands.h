@@ -240,15 +240,16 @@ struct Acquire {
     }
     [[nodiscard]] FieldError error() const {
       if (mode != Mode::kPermits) {
-        return permits == 0 && limit == 0
-                   ? FieldError()
-                   : FieldError{Code::kInvalidArgument,
-                                "only a semaphore has 'permits' and a 'limit'"};
+        if (permits != 0 || limit != 0) {
+          return FieldError{Code::kInvalidArgument, "only a semaphore has 'permits' and a 'limit'"};
+        }
+        return FieldError();
       }
-      return permits > 0 && permits <= limit && limit <= limits::kLockPermitsMax
-                 ? FieldError()
-                 : FieldError{Code::kInvalidArgument,
-                              "'permits' must be from 1 to 'limit', and 'limit' at most 10^9"};
+      if (permits == 0 || permits > limit || limit > limits::kLockPermitsMax) {
+        return FieldError{Code::kInvalidArgument,
+                          "'permits' must be from 1 to 'limit', and 'limit' at most 10^9"};
+      }
+      return FieldError();
     }
     bool operator==(const Item&) const = default;
   };

@@ -92,11 +92,15 @@ std::set<std::string> Knot::stuck() const {
     for (const KnotWait::Blocker& blocker : request.item->blockers) {
       if (const auto found = waiters.find(blocker.owner); found != waiters.end()) {
         found->second.blocks.emplace_back(&request, blocker.count);
-        request.blockers += blocker.count == 0 ? 1 : 0;
+        if (blocker.count == 0) {
+          ++request.blockers;
+        }
         request.permits += blocker.count;
       }
     }
-    waiters.at(request.owner).unserved += request.is_served() ? 0 : 1;
+    if (!request.is_served()) {
+      ++waiters.at(request.owner).unserved;
+    }
   }
   std::vector<const Client*> free;
   for (const auto& [name, waiter] : waiters) {
@@ -107,7 +111,9 @@ std::set<std::string> Knot::stuck() const {
   for (size_t at = 0; at < free.size(); ++at) {
     for (const auto& [request, count] : free[at]->blocks) {
       const bool was_served = request->is_served();
-      request->blockers -= count == 0 ? 1 : 0;
+      if (count == 0) {
+        --request->blockers;
+      }
       request->permits -= count;
       if (!was_served && request->is_served() && --waiters.at(request->owner).unserved == 0) {
         free.push_back(&waiters.at(request->owner));
@@ -279,9 +285,13 @@ void Detector::note_change() {
 Instant Detector::next_poll() const {
   Instant next = has_changes_ || search_ != nullptr || questions_ > 0 ? now_ : Instant::never();
   for (const auto& [group, watched] : watched_) {
-    next = watched.again.empty() ? next : now_;
+    if (!watched.again.empty()) {
+      next = now_;
+    }
     for (const auto* const line : {&watched.young, &watched.old}) {
-      next = line->empty() ? next : std::min(next, line->front().first);
+      if (!line->empty()) {
+        next = std::min(next, line->front().first);
+      }
     }
   }
   return std::max(next, now_ + kDetectorStep);
@@ -423,7 +433,9 @@ void Detector::follow() {
 }
 
 void Detector::note_cut() {
-  counts_.given_up += search_->is_cut ? 0 : 1;
+  if (!search_->is_cut) {
+    ++counts_.given_up;
+  }
   search_->is_cut = true;
 }
 
@@ -590,7 +602,9 @@ void Detector::resolve() {
       search_again(origin);
     }
   }
-  counts_.unconfirmed += counts_.found == found ? 1 : 0;
+  if (counts_.found == found) {
+    ++counts_.unconfirmed;
+  }
 }
 
 void Detector::search_again(const Begun& origin) {
@@ -621,7 +635,9 @@ void Detector::refuse(const std::vector<Knot::Link>& cycle, const Begun& origin)
         const Answer answer = status.ok() ? read_answer<Answer>(bytes) : Answer(status);
         const Cancelled* const done = std::get_if<Cancelled>(&answer);
         if (*alive && done != nullptr) {
-          counts_.resolved += done->cancelled ? 1 : 0;
+          if (done->cancelled) {
+            ++counts_.resolved;
+          }
           search_again(origin);
         }
       });

@@ -117,8 +117,10 @@ Answer State::run(const Acquire& command, const ApplyContext& context) {
   }
   if (owner != nullptr && owner->wait.is_waiting()) {
     const bool is_repeated = !owner->wait.is_upgrade && is_same(owner->wait.items, command.items);
-    return is_repeated ? ask_again(*owner, command.wait, command.lease, context.at)
-                       : Answer(waits_already());
+    if (!is_repeated) {
+      return waits_already();
+    }
+    return ask_again(*owner, command.wait, command.lease, context.at);
   }
   if (owner == nullptr && command.lease == Duration()) {
     return Status(
@@ -131,7 +133,9 @@ Answer State::run(const Acquire& command, const ApplyContext& context) {
   if (!is_granted && command.wait == Duration()) {
     return not_free();
   }
-  RETURN_IF_ERROR(is_granted ? Status() : check_queues());
+  if (!is_granted) {
+    RETURN_IF_ERROR(check_queues());
+  }
   // A rejected command must not create the owner. Only the deadlock check is left, and it cannot
   // fail for a new owner, which holds nothing that others could wait for.
   if (owner == nullptr) {
@@ -190,9 +194,10 @@ Status State::check_acquire(const Acquire& command, const Owner* owner) const {
     return Status(Code::kQuotaExceeded, "the group has reached its limit of locks");
   }
   const size_t held = owner == nullptr ? 0 : owner->held.size();
-  return held + command.items.size() <= limits::kLockOwnerHoldsMax
-             ? Status::success()
-             : Status(Code::kQuotaExceeded, "the owner has reached its limit of locks");
+  if (held + command.items.size() > limits::kLockOwnerHoldsMax) {
+    return Status(Code::kQuotaExceeded, "the owner has reached its limit of locks");
+  }
+  return Status::success();
 }
 
 Status State::check_item(const Acquire::Item& item, const Owner* owner, const Lock* lock) {
@@ -206,9 +211,10 @@ Status State::check_item(const Acquire::Item& item, const Owner* owner, const Lo
                                          std::to_string(lock->limit));
   }
   const Hold* const hold = find_hold(owner, lock);
-  return hold != nullptr && hold->mode == Mode::kShared && item.mode == Mode::kExclusive
-             ? Status(Code::kPreconditionFailed, "this owner holds the lock shared; use upgrade")
-             : Status::success();
+  if (hold != nullptr && hold->mode == Mode::kShared && item.mode == Mode::kExclusive) {
+    return Status(Code::kPreconditionFailed, "this owner holds the lock shared; use upgrade");
+  }
+  return Status::success();
 }
 
 Status State::check_queues() const {
@@ -330,21 +336,25 @@ Answer State::run(const Upgrade& command, const ApplyContext& context) {
   }
   if (owner->wait.is_waiting()) {
     const bool is_repeated = owner->wait.is_upgrade && owner->wait.items.front().lock == lock;
-    return is_repeated ? ask_again(*owner, command.wait, Duration(), context.at)
-                       : Answer(waits_already());
+    if (!is_repeated) {
+      return waits_already();
+    }
+    return ask_again(*owner, command.wait, Duration(), context.at);
   }
   if (held->mode == Mode::kPermits) {
     return Status(Code::kPreconditionFailed, "the name is in use as a semaphore");
   }
   const bool is_exclusive = held->mode == Mode::kExclusive;
   if (!is_exclusive && lock->holds.size() > 1) {
-    return command.wait == Duration() ? Answer(not_free())
-                                      : begin_wait(*owner,
-                                                   {.is_upgrade = true,
-                                                    .since = context.at,
-                                                    .deadline = context.at + command.wait,
-                                                    .items = {{lock, Mode::kExclusive, 0}}},
-                                                   Duration());
+    if (command.wait == Duration()) {
+      return not_free();
+    }
+    return begin_wait(*owner,
+                      {.is_upgrade = true,
+                       .since = context.at,
+                       .deadline = context.at + command.wait,
+                       .items = {{lock, Mode::kExclusive, 0}}},
+                      Duration());
   }
   if (!is_exclusive) {
     raise(*owner, *lock, context.at);
@@ -405,7 +415,9 @@ Answer State::run(const Release& command, const ApplyContext& context) {
   const uint64_t left = command.count == 0 ? 0 : held->count - command.count;
   if (left > 0) {
     Hold& kept = lock->holds.at(owner->number);
-    lock->used -= lock->limit != 0 ? kept.count - left : 0;
+    if (lock->limit != 0) {
+      lock->used -= kept.count - left;
+    }
     kept.count = left;
     save(*lock, kept);
     touch(*lock);
@@ -486,12 +498,18 @@ Answer State::run(const ExpireDue& command, const ApplyContext& context) {
 
 Lock* State::find_lock(DomainId domain, std::string_view name) {
   const auto found = locks_.find(NameView(domain, name));
-  return found == locks_.end() ? nullptr : &found->second;
+  if (found == locks_.end()) {
+    return nullptr;
+  }
+  return &found->second;
 }
 
 const Lock* State::find_lock(DomainId domain, std::string_view name) const {
   const auto found = locks_.find(NameView(domain, name));
-  return found == locks_.end() ? nullptr : &found->second;
+  if (found == locks_.end()) {
+    return nullptr;
+  }
+  return &found->second;
 }
 
 // Creates a lock, which must not exist yet. The caller must give the lock a holder or a waiter
@@ -516,7 +534,10 @@ const Hold* State::find_hold(const Owner* owner, const Lock* lock) {
     return nullptr;
   }
   const auto found = lock->holds.find(owner->number);
-  return found == lock->holds.end() ? nullptr : &found->second;
+  if (found == lock->holds.end()) {
+    return nullptr;
+  }
+  return &found->second;
 }
 
 // Returns true if the owner's pending request includes this lock. The owner must then not release
@@ -541,7 +562,9 @@ Token State::hold(Owner& owner, const WaitItem& item, Token token, Stamp at) {
   } else {
     hold.count += count;
   }
-  lock.used += item.mode == Mode::kPermits ? count : 0;
+  if (item.mode == Mode::kPermits) {
+    lock.used += count;
+  }
   save(lock, hold);
   return hold.token;
 }
@@ -560,7 +583,9 @@ void State::raise(Owner& owner, Lock& lock, Stamp at) {
 void State::take_hold(Owner& owner, Lock& lock, Stamp at) {
   const auto found = lock.holds.find(owner.number);
   ASSERT(found != lock.holds.end());
-  lock.used -= lock.limit != 0 ? found->second.count : 0;
+  if (lock.limit != 0) {
+    lock.used -= found->second.count;
+  }
   hold_times_.add(lock.domain, lock.name, at - found->second.since);
   lock.holds.erase(found);
   owner.held.erase(lock.name);
@@ -1320,7 +1345,9 @@ bool State::restore_owner(std::string_view key, std::string_view bytes) {
 bool State::restore_wait(Owner& owner, const std::vector<ItemRecord>& items) {
   for (const ItemRecord& item : items) {
     Lock* lock = find_lock(owner.domain, item.name);
-    lock = lock == nullptr ? &make_lock(owner.domain, item.name, item.limit) : lock;
+    if (lock == nullptr) {
+      lock = &make_lock(owner.domain, item.name, item.limit);
+    }
     owner.wait.items.push_back({lock, item.mode, item.permits});
     if (!is_kind(*lock, item.mode, item.limit) || !enqueue(owner, owner.wait.items.back())) {
       return false;
@@ -1339,7 +1366,9 @@ bool State::restore_hold(std::string_view key, std::string_view bytes) {
   }
   Owner* const owner = find_owner({parts.domain, parts.owner});
   Lock* lock = find_lock(parts.domain, parts.name);
-  lock = lock == nullptr ? &make_lock(parts.domain, parts.name, record.limit) : lock;
+  if (lock == nullptr) {
+    lock = &make_lock(parts.domain, parts.name, record.limit);
+  }
   if (owner == nullptr || !is_kind(*lock, record.mode, record.limit)) {
     return false;
   }

@@ -29,7 +29,10 @@ using Blockers = std::vector<const Owner*>;
 // Returns the nearest exclusive waiter ahead of `key`, or end() if there is none.
 std::map<QueueKey, Queued>::const_iterator exclusive_before(const Lock& lock, const QueueKey& key) {
   const auto at = lock.exclusives.lower_bound(key);
-  return at == lock.exclusives.begin() ? lock.queue.end() : lock.queue.find(*std::prev(at));
+  if (at == lock.exclusives.begin()) {
+    return lock.queue.end();
+  }
+  return lock.queue.find(*std::prev(at));
 }
 
 void add_holders(const Lock& lock, const Owner& owner, Blockers& blockers) {
@@ -66,7 +69,10 @@ void add_for_shared(const Lock& lock, const Owner& owner, Blockers& blockers) {
 const Owner* queued_before(const Lock& lock, const QueueKey& key) {
   const auto at = lock.queue.find(key);
   ASSERT(at != lock.queue.end());
-  return at == lock.queue.begin() ? nullptr : std::prev(at)->second.owner;
+  if (at == lock.queue.begin()) {
+    return nullptr;
+  }
+  return std::prev(at)->second.owner;
 }
 
 void add_predecessor(const Lock& lock, const Owner& owner, Blockers& blockers) {
@@ -103,7 +109,9 @@ void add_blockers(const Owner& owner, const WaitItem& item, Blockers& blockers) 
 std::string text_of(const std::vector<CycleStep>& cycle) {
   std::string text;
   for (size_t at = 0; at < cycle.size() && at < kShownCycleMax; ++at) {
-    text += at == 0 ? "" : ", ";
+    if (at != 0) {
+      text += ", ";
+    }
     append_name(cycle[at].owner, text);
     text += " waits for ";
     append_name(cycle[at].lock, text);
@@ -119,7 +127,9 @@ std::string text_of(const std::vector<CycleStep>& cycle) {
 size_t WaitGraph::semaphore_holders_of(const Owner& owner) {
   size_t holders = 0;
   for (const WaitItem& item : owner.wait.items) {
-    holders += item.mode == Mode::kPermits ? item.lock->holds.size() : 0;
+    if (item.mode == Mode::kPermits) {
+      holders += item.lock->holds.size();
+    }
   }
   return holders;
 }
@@ -255,7 +265,10 @@ std::vector<const Owner*> WaitGraph::find_deadlock(const Owner& owner) {
     return {};
   }
   Elimination(*this).run();
-  return is_finished(owner) ? Blockers() : shortest_cycle(owner);
+  if (is_finished(owner)) {
+    return Blockers();
+  }
+  return shortest_cycle(owner);
 }
 
 std::vector<const Owner*> WaitGraph::new_blockers_of(const Owner& owner) {

@@ -135,7 +135,9 @@ struct Produced {
     Shown shown;
     for (const Place& place : messages) {
       shown.ids.push_back(place.id);
-      shown.known += place.is_new ? 0 : 1;
+      if (!place.is_new) {
+        ++shown.known;
+      }
     }
     return shown;
   }

@@ -48,7 +48,9 @@ class TurnSet {
   // Adds a message to the set; does nothing if it is there already.
   void insert(const Turn& turn) {
     uint64_t& bits = runs_[place_of(turn)];
-    size_ += (bits & bit_of(turn)) == 0 ? 1 : 0;
+    if ((bits & bit_of(turn)) == 0) {
+      ++size_;
+    }
     bits |= bit_of(turn);
   }
   // Removes a message from the set; does nothing if it is not there.

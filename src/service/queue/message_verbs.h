@@ -44,9 +44,10 @@ inline constexpr Rule kReceipts = {.min = 1,
     }
     bytes += header.name.size() + header.value.size();
   }
-  return bytes <= limits::kQueueHeaderBytesMax
-             ? FieldError()
-             : FieldError{Code::kTooLarge, "the headers of a message must have at most 16 KiB"};
+  if (bytes > limits::kQueueHeaderBytesMax) {
+    return FieldError{Code::kTooLarge, "the headers of a message must have at most 16 KiB"};
+  }
+  return FieldError();
 }
 
 [[nodiscard]] inline FieldError too_many_bytes() {
@@ -59,7 +60,10 @@ template <class Message>
   for (const Message& message : messages) {
     bytes += message.body.size();
   }
-  return bytes <= limits::kRequestBytesMax ? FieldError() : too_many_bytes();
+  if (bytes > limits::kRequestBytesMax) {
+    return too_many_bytes();
+  }
+  return FieldError();
 }
 
 struct Produce {
@@ -178,7 +182,10 @@ struct Append {
     for (const std::string_view body : bodies) {
       bytes += body.size();
     }
-    return bytes <= limits::kRequestBytesMax ? FieldError() : too_many_bytes();
+    if (bytes > limits::kRequestBytesMax) {
+      return too_many_bytes();
+    }
+    return FieldError();
   }
   bool operator==(const Append&) const = default;
 };

@@ -40,9 +40,10 @@ struct Partitioned {
   }
   [[nodiscard]] uint64_t epoch() const { return partitions; }
   [[nodiscard]] FieldError error() const {
-    return partition < partitions
-               ? FieldError()
-               : FieldError{Code::kInvalidArgument, "there is no such partition"};
+    if (partition >= partitions) {
+      return FieldError{Code::kInvalidArgument, "there is no such partition"};
+    }
+    return FieldError();
   }
   bool operator==(const Partitioned&) const = default;
 };

@@ -153,7 +153,10 @@ std::optional<uint64_t> Spread<Api>::known_partitions(std::string_view queue) co
     return machine->partitions_of(queue);
   }
   const auto found = learned_.find(queue);
-  return found == learned_.end() ? std::nullopt : std::optional(found->second);
+  if (found == learned_.end()) {
+    return std::nullopt;
+  }
+  return found->second;
 }
 
 template <class Api>
@@ -343,12 +346,19 @@ void Spread<Api>::remove(const Drop& verb, uint64_t partitions, const CallOption
          }
          const Code code = details.ok() ? Code::kOk : details.status().code();
          const bool is_partly_gone = code == Code::kNotFound || code == Code::kPreconditionFailed;
-         Status refusal = details.ok() || is_partly_gone ? Status() : details.status();
+         Status refusal;
+         if (!details.ok() && !is_partly_gone) {
+           refusal = details.status();
+         }
          if (details.ok()) {
            round->settings = details->settings;
            const Counts& counts = details->counts;
            const uint64_t living = counts.waiting + counts.delayed + counts.in_flight;
-           refusal = living + counts.dead == 0 ? Status() : not_empty(living, counts.dead);
+           if (living + counts.dead == 0) {
+             refusal = Status();
+           } else {
+             refusal = not_empty(living, counts.dead);
+           }
          }
          if (!refusal.ok()) {
            round->done(Result<Dropped>(std::move(refusal)), origin);
@@ -455,7 +465,9 @@ inline void finish(const Peek& verb, const auto& parts, MessagePage& total) {
   MessageId last(UINT64_MAX);
   for (const auto& part : parts) {
     const MessagePage& page = *part->first;
-    last = page.more && !page.messages.empty() ? std::min(last, page.messages.back().id) : last;
+    if (page.more && !page.messages.empty()) {
+      last = std::min(last, page.messages.back().id);
+    }
   }
   std::erase_if(total.messages, [last](const MessageView& each) { return last < each.id; });
   std::sort(total.messages.begin(), total.messages.end(),
@@ -472,10 +484,11 @@ void finish(const V&, const auto&, Answer&) {}
 // Turns not_found into a clearer error if other partitions of the queue do exist. That happens
 // while a queue is being created or dropped, or after one of these operations was interrupted.
 inline Status failure_of(const Status& failure, bool is_partly_there) {
-  return failure.code() == Code::kNotFound && is_partly_there
-             ? Status(Code::kPreconditionFailed,
-                      "some partitions of the queue are missing: retry creating or removing it")
-             : failure;
+  if (failure.code() == Code::kNotFound && is_partly_there) {
+    return Status(Code::kPreconditionFailed,
+                  "some partitions of the queue are missing: retry creating or removing it");
+  }
+  return failure;
 }
 
 template <class Api>
@@ -500,7 +513,9 @@ void Spread<Api>::read(const V& verb, uint64_t partitions, const CallOptions& op
             all->answers[partition].emplace(OwnedVerb<typename V::Answer>(*answer), origin);
           } else {
             const bool says_more = answer.status().code() != Code::kNotFound;
-            all->failure = says_more || all->failure.ok() ? answer.status() : all->failure;
+            if (says_more || all->failure.ok()) {
+              all->failure = answer.status();
+            }
           }
           if (--all->left != 0) {
             return;
@@ -536,11 +551,16 @@ std::vector<Share<V>> Spread<Api>::shares_of(const V& verb, uint64_t partitions,
     const uint64_t any = options.key.none() ? turns_of(verb.queue).sent++
                                             : partition_of(options.key.name(), partitions);
     const V rest = {.queue = verb.queue};
-    return split(rest, &V::messages, verb.messages, [&](const Produce::Message& message) {
-      return !message.key.empty()     ? partition_of(message.key, partitions)
-             : !message.dedup.empty() ? partition_of(message.dedup, partitions)
-                                      : any % partitions;
-    });
+    const auto choose = [&](const Produce::Message& message) -> uint64_t {
+      if (!message.key.empty()) {
+        return partition_of(message.key, partitions);
+      }
+      if (!message.dedup.empty()) {
+        return partition_of(message.dedup, partitions);
+      }
+      return any % partitions;
+    };
+    return split(rest, &V::messages, verb.messages, choose);
   } else if constexpr (std::same_as<V, Restore>) {
     std::vector<Share<V>> shares = split(
         V{.queue = verb.queue}, &V::messages, verb.messages, [&](const Restore::Message& message) {
@@ -628,13 +648,17 @@ struct Spread<Api>::Gathered {
       }
     }
     if (!failure.ok()) {
-      return done_ones == 0
-                 ? failure
-                 : Status(Code::kUnknownOutcome,
-                          "the request succeeded in some partitions and failed in another: " +
-                              failure.message());
+      if (done_ones != 0) {
+        return Status(
+            Code::kUnknownOutcome,
+            "the request succeeded in some partitions and failed in another: " + failure.message());
+      }
+      return failure;
     }
-    return done_ones == 0 ? Result<typename V::Answer>(stale) : Result<typename V::Answer>(total);
+    if (done_ones == 0) {
+      return stale;
+    }
+    return Result<typename V::Answer>(total);
   }
 
   std::vector<Part> parts = {};

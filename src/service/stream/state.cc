@@ -25,8 +25,10 @@ constexpr Duration kRanWell = Duration::seconds(60);
 uint64_t rate_of(uint64_t rows, Duration passed) {
   const auto micros = static_cast<uint64_t>(std::max<int64_t>(passed.micros(), 1));
   constexpr uint64_t kRowsMax = UINT64_MAX / 1'000'000;
-  return rows > kRowsMax ? std::min(rows / micros, kRowsMax) * 1'000'000
-                         : rows * 1'000'000 / micros;
+  if (rows > kRowsMax) {
+    return std::min(rows / micros, kRowsMax) * 1'000'000;
+  }
+  return rows * 1'000'000 / micros;
 }
 
 Status full(std::string_view what) {
@@ -73,10 +75,10 @@ Status State::find_running(const V& command, JobRecord& job) const {
   const bool is_running =
       find(Kind::kJob, {command.pool, command.job}, job) && job.course.state == JobState::kRunning;
   const bool is_its = job.course.token == command.token && job.course.worker == command.worker;
-  return is_running && (is_its || MUTANT(stream_takes_stale_tokens))
-             ? Status::success()
-             : Status(Code::kLeaseLost,
-                      "the job was given to another worker since, or it has ended");
+  if (!is_running || (!is_its && !MUTANT(stream_takes_stale_tokens))) {
+    return Status(Code::kLeaseLost, "the job was given to another worker since, or it has ended");
+  }
+  return Status::success();
 }
 
 // Adds the job to the in-memory index that matches its state (held_, waiting_ or due_). If `add` is
@@ -102,7 +104,9 @@ void State::index(std::string_view key, const JobRecord& job, bool add) {
            std::string(address.name));
   } else if (job.course.state == JobState::kWaiting && job.course.resume_at == Stamp()) {
     change(waiting_, std::string(address.pool), std::pair(job.turn, std::string(address.name)));
-    wake_count_ += add ? 1 : 0;
+    if (add) {
+      ++wake_count_;
+    }
   } else if (job.course.state == JobState::kWaiting && add) {
     due_.add(job.course.resume_at, key);
   } else if (job.course.state == JobState::kWaiting) {
@@ -226,9 +230,14 @@ Status State::check_room(uint64_t bytes, std::initializer_list<std::string> repl
   uint64_t kept = table_.bytes();
   for (const std::string& key : replaced) {
     const auto old = table_.find(key);
-    kept -= old.has_value() ? old->size() : 0;
+    if (old.has_value()) {
+      kept -= old->size();
+    }
   }
-  return kept + bytes > bytes_max_ ? full("bytes of state") : Status::success();
+  if (kept + bytes > bytes_max_) {
+    return full("bytes of state");
+  }
+  return Status::success();
 }
 
 // Sets the state with which a new job begins: none, or that of another job.
@@ -432,7 +441,10 @@ Answer State::run(const Complete& command, const ApplyContext& context) {
     return Status(Code::kPreconditionFailed,
                   "the next checkpoint has the number " + std::to_string(progress.checkpoint + 1));
   }
-  const std::string report = command.steps.empty() ? "" : key_of(Kind::kReport, address);
+  std::string report;
+  if (!command.steps.empty()) {
+    report = key_of(Kind::kReport, address);
+  }
   RETURN_IF_ERROR(
       check_room(command.state.size() + command.report_bytes(),
                  {key_of(Kind::kCheckpoint, address), key_of(Kind::kJob, address), report}));
@@ -548,7 +560,11 @@ Answer State::run(const End& command, const ApplyContext& context) {
   } else {
     Spec spec;
     (void)find(Kind::kSpec, address, spec);
-    course.failures = context.at - course.started_at > kRanWell ? 1 : course.failures + 1;
+    if (context.at - course.started_at > kRanWell) {
+      course.failures = 1;
+    } else {
+      ++course.failures;
+    }
     course.error = command.error;
     const bool is_over =
         (command.outcome == Outcome::kHopeless && !MUTANT(stream_repeats_the_hopeless)) ||
@@ -709,7 +725,10 @@ Answer State::query(const Query& query, Stamp) const {
 
 uint64_t State::ready(std::string_view pool) const {
   const auto found = waiting_.find(pool);
-  return found == waiting_.end() ? 0 : found->second.size();
+  if (found == waiting_.end()) {
+    return 0;
+  }
+  return found->second.size();
 }
 
 Answer State::answer(const Info& query) const {
@@ -749,8 +768,10 @@ Answer State::answer(const GetState& query) const {
   }
   const auto found = table_.find(query.savepoint == 0 ? key_of(Kind::kCheckpoint, address)
                                                       : savepoint_key(address, query.savepoint));
-  return found.has_value() ? Answer(parsed<Checkpoint>(*found))
-                           : Answer(Status(Code::kNotFound, "the job has no such state"));
+  if (!found.has_value()) {
+    return Status(Code::kNotFound, "the job has no such state");
+  }
+  return parsed<Checkpoint>(*found);
 }
 
 Answer State::answer(const List& query) const {
@@ -825,9 +846,15 @@ Answer State::answer(const Stats&) const {
     if (kind == Kind::kJob) {
       const JobRecord job = parsed<JobRecord>(at.record());
       const Course& course = job.course;
-      usage.slow += course.state == JobState::kRunning && is_slow(job.progress.load) ? 1 : 0;
-      usage.failed += course.state == JobState::kFailed ? 1 : 0;
-      usage.waiting += course.state == JobState::kWaiting && course.resume_at != Stamp() ? 1 : 0;
+      if (course.state == JobState::kRunning && is_slow(job.progress.load)) {
+        ++usage.slow;
+      }
+      if (course.state == JobState::kFailed) {
+        ++usage.failed;
+      }
+      if (course.state == JobState::kWaiting && course.resume_at != Stamp()) {
+        ++usage.waiting;
+      }
     } else if (kind == Kind::kWorker) {
       usage.slots += parsed<WorkerRecord>(at.record()).slots;
     } else if (kind == Kind::kTotals) {

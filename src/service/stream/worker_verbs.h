@@ -171,12 +171,12 @@ struct Complete {
     return size;
   }
   [[nodiscard]] FieldError error() const {
-    return report_bytes() <= limits::kStreamReportBytesMax
-               ? FieldError()
-               : FieldError{
-                     Code::kTooLarge,
-                     "the sources, steps, partitions and hot keys of a job must have at most 2 "
-                     "MiB together"};
+    if (report_bytes() > limits::kStreamReportBytesMax) {
+      return FieldError{Code::kTooLarge,
+                        "the sources, steps, partitions and hot keys of a job must have at most 2 "
+                        "MiB together"};
+    }
+    return FieldError();
   }
   bool operator==(const Complete&) const = default;
 };

@@ -156,11 +156,12 @@ struct TaskResult {
     io("final", self.is_final, kFinal);
   }
   [[nodiscard]] FieldError error() const {
-    return verdict != Verdict::kNone && verdict < Verdict::kCancelled
-               ? FieldError()
-               : FieldError{Code::kInvalidArgument,
-                            "'verdict' of a result must be passed, skipped, expected_failure, "
-                            "unexpected_pass, failed, crashed, timed_out or lost"};
+    if (verdict == Verdict::kNone || verdict >= Verdict::kCancelled) {
+      return FieldError{Code::kInvalidArgument,
+                        "'verdict' of a result must be passed, skipped, expected_failure, "
+                        "unexpected_pass, failed, crashed, timed_out or lost"};
+    }
+    return FieldError();
   }
   bool operator==(const TaskResult&) const = default;
 };

@@ -183,7 +183,10 @@ Sequence Run::next_sequence(const ApplyContext& context) {
 
 std::optional<TaskNumber> Run::next_to_end() const {
   if (record->outcome == RunOutcome::kNone) {
-    return doomed.empty() ? std::nullopt : std::optional(*doomed.begin());
+    if (doomed.empty()) {
+      return std::nullopt;
+    }
+    return *doomed.begin();
   }
   for (const std::set<TaskNumber>* const all : {&running, &delayed, &doomed}) {
     if (!all->empty()) {
@@ -193,15 +196,20 @@ std::optional<TaskNumber> Run::next_to_end() const {
   if (!blocked.empty()) {
     return blocked.begin()->first;
   }
-  return lines.empty() ? std::nullopt
-                       : std::optional(lines.begin()->second.begin()->second.begin()->task);
+  if (lines.empty()) {
+    return std::nullopt;
+  }
+  return lines.begin()->second.begin()->second.begin()->task;
 }
 
 // ---- finding -----------------------------------------------------------------------------------
 
 const Pool* Book::find_pool(std::string_view name) const {
   const auto found = pools_.find(name);
-  return found == pools_.end() ? nullptr : &found->second;
+  if (found == pools_.end()) {
+    return nullptr;
+  }
+  return &found->second;
 }
 
 const Run* Book::find_run(std::string_view pool, std::string_view name) const {
@@ -210,7 +218,10 @@ const Run* Book::find_run(std::string_view pool, std::string_view name) const {
     return nullptr;
   }
   const auto found = home->names.find(name);
-  return found == home->names.end() ? nullptr : &runs_.at(found->second);
+  if (found == home->names.end()) {
+    return nullptr;
+  }
+  return &runs_.at(found->second);
 }
 
 const Worker* Book::find_worker(std::string_view pool, std::string_view name) const {
@@ -219,7 +230,10 @@ const Worker* Book::find_worker(std::string_view pool, std::string_view name) co
     return nullptr;
   }
   const auto found = home->workers.find(name);
-  return found == home->workers.end() ? nullptr : &found->second;
+  if (found == home->workers.end()) {
+    return nullptr;
+  }
+  return &found->second;
 }
 
 Run* Book::find_run(std::string_view pool, std::string_view name) {
@@ -228,7 +242,10 @@ Run* Book::find_run(std::string_view pool, std::string_view name) {
 
 Run* Book::find_run(RunNumber number) {
   const auto found = runs_.find(number);
-  return found == runs_.end() ? nullptr : &found->second;
+  if (found == runs_.end()) {
+    return nullptr;
+  }
+  return &found->second;
 }
 
 Worker* Book::find_worker(std::string_view pool, std::string_view name) {
@@ -261,7 +278,10 @@ Task Book::task_of(const Run& run, TaskNumber number) const {
 
 Course Book::course_of(RunNumber run, TaskNumber number) const {
   const auto course = table_.find(task_key(run, number, Part::kCourse));
-  return course.has_value() ? parsed<Course>(*course) : Course();
+  if (!course.has_value()) {
+    return Course();
+  }
+  return parsed<Course>(*course);
 }
 
 // ---- changing ----------------------------------------------------------------------------------
@@ -307,7 +327,9 @@ Worker& Book::find_or_make_worker(std::string_view pool, std::string_view name) 
   const auto [place, is_new] = home.workers.try_emplace(std::string(name));
   place->second.name = place->first;
   place->second.pool = &home;
-  workers_ += is_new ? 1 : 0;
+  if (is_new) {
+    ++workers_;
+  }
   return place->second;
 }
 

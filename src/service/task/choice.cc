@@ -142,7 +142,10 @@ class Search {
         }
       }
     }
-    return first.has_value() ? std::optional(choice) : std::nullopt;
+    if (!first.has_value()) {
+      return std::nullopt;
+    }
+    return choice;
   }
 
   const Book& book_;
@@ -199,7 +202,9 @@ std::vector<TaskNumber> batch_of(const Book& book, const Choice& choice, size_t 
     const Submit::Task task = book.task_of(run, next).spec;
     length = length + task.expected;
     bytes += task.name.size() + task.payload.size();
-    unknown += task.expected == Duration() ? 1 : 0;
+    if (task.expected == Duration()) {
+      ++unknown;
+    }
     if (task.family != choice.shape->needs.family || length > longest || bytes > kBatchBytesMax ||
         unknown > unknown_max) {
       break;
@@ -213,9 +218,10 @@ std::vector<TaskNumber> batch_of(const Book& book, const Choice& choice, size_t 
 
 size_t leased_bytes(const Book& book, const Attempt& attempt, std::set<RunNumber>& runs) {
   const size_t bytes = book.table().find(task_key(attempt.run, attempt.task, Part::kSpec))->size();
-  return runs.insert(attempt.run).second
-             ? bytes + book.table().find(run_key(Kind::kShared, attempt.run)).value_or("").size()
-             : bytes;
+  if (runs.insert(attempt.run).second) {
+    return bytes + book.table().find(run_key(Kind::kShared, attempt.run)).value_or("").size();
+  }
+  return bytes;
 }
 
 NewLeases leased_after(const Book& book, const Worker& worker, Sequence after) {

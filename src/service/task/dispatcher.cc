@@ -138,10 +138,10 @@ void Dispatcher::push(std::string_view pool_name, const ApplyContext& context) {
       return;  // the workers are sorted, so the rest have no free processor either
     }
     const uint64_t held = worker.running();
-    const std::optional<Choice> choice =
-        std::max<uint64_t>(held, worker.batches.size()) < limits::kTaskHeldMax
-            ? choose(book_, worker, search_steps_, limits::kTaskSearchStepsHardMax)
-            : std::nullopt;
+    std::optional<Choice> choice;
+    if (std::max<uint64_t>(held, worker.batches.size()) < limits::kTaskHeldMax) {
+      choice = choose(book_, worker, search_steps_, limits::kTaskSearchStepsHardMax);
+    }
     if (!choice.has_value()) {
       ++at;
       continue;

@@ -26,14 +26,19 @@ bool has_labels(const Worker& worker, const Needs& needs) {
 uint64_t slots_of(const std::vector<Slots>& all, std::string_view name) {
   uint64_t count = 0;
   for (const Slots& slots : all) {
-    count += slots.name == name ? slots.count : 0;
+    if (slots.name == name) {
+      count += slots.count;
+    }
   }
   return count;
 }
 
 uint64_t slots_used(const Worker& worker, std::string_view name) {
   const auto found = worker.slots_used.find(name);
-  return found == worker.slots_used.end() ? 0 : found->second;
+  if (found == worker.slots_used.end()) {
+    return 0;
+  }
+  return found->second;
 }
 
 bool is_large_enough(const WorkerRecord& record, const Needs& needs) {
@@ -49,12 +54,22 @@ auto held_lock(const Pool& pool, const Needs& needs) {
 }
 
 Obstacle obstacle_of(const Run& run, const Worker& worker, const Needs& needs) {
-  return !has_labels(worker, needs)                ? Obstacle::kLabels
-         : !is_large_enough(*worker.record, needs) ? Obstacle::kSize
-         : is_unfit(run, worker)                   ? Obstacle::kUnfit
-         : worker.record->draining                 ? Obstacle::kDraining
-         : !fits_now(*run.pool, worker, needs)     ? Obstacle::kRoom
-                                                   : Obstacle::kNone;
+  if (!has_labels(worker, needs)) {
+    return Obstacle::kLabels;
+  }
+  if (!is_large_enough(*worker.record, needs)) {
+    return Obstacle::kSize;
+  }
+  if (is_unfit(run, worker)) {
+    return Obstacle::kUnfit;
+  }
+  if (worker.record->draining) {
+    return Obstacle::kDraining;
+  }
+  if (!fits_now(*run.pool, worker, needs)) {
+    return Obstacle::kRoom;
+  }
+  return Obstacle::kNone;
 }
 
 // Formats the resources that a task needs, such as "2 processors, 512 MiB, 1 gpu".
@@ -78,16 +93,23 @@ std::string labels_text(const Needs& needs, const std::vector<std::string_view>&
   }
   std::string labels;
   for (const std::string_view label : needs.labels) {
-    labels += (labels.empty() ? "" : ", ") + readable(label);
+    if (!labels.empty()) {
+      labels += ", ";
+    }
+    labels += readable(label);
   }
   return "no worker has all of the labels " + labels;
 }
 
 std::string room_text(const Pool& pool, const Needs& needs) {
   const auto lock = held_lock(pool, needs);
-  return lock != needs.locks.end() ? "another task holds the lock " + readable(*lock)
-         : needs.alone             ? "no worker is idle"
-                                   : "no worker has enough free slots (" + size_text(needs) + ")";
+  if (lock != needs.locks.end()) {
+    return "another task holds the lock " + readable(*lock);
+  }
+  if (needs.alone) {
+    return "no worker is idle";
+  }
+  return "no worker has enough free slots (" + size_text(needs) + ")";
 }
 
 // Builds the explanation of why a task is waiting. `why` is truncated, because it may name 64 long
@@ -130,7 +152,10 @@ bool is_unfit(const Run& run, const Worker& worker) {
 }
 
 std::string readable(std::string_view name) {
-  return is_plain_text(name) ? std::string(name) : percent_encode(name);
+  if (is_plain_text(name)) {
+    return std::string(name);
+  }
+  return percent_encode(name);
 }
 
 std::vector<Holdup> Holdups::of(const Run& run) {

@@ -23,7 +23,10 @@ inline constexpr Rule kLimitOfPage = {.text = "Maximum number of items to return
                                       .word = "count"};
 inline constexpr uint64_t kPageDefault = 1'000;
 [[nodiscard]] constexpr uint64_t page_of(uint64_t limit) {
-  return limit == 0 ? kPageDefault : std::min<uint64_t>(limit, limits::kScanItemsMax);
+  if (limit == 0) {
+    return kPageDefault;
+  }
+  return std::min<uint64_t>(limit, limits::kScanItemsMax);
 }
 
 struct Info {

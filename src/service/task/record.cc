@@ -91,7 +91,11 @@ bool parse_key(std::string_view key, KeyParts& parts) {
     case Kind::kWorker:
     case Kind::kTest:
       parts.pool = reader.bytes();
-      parts.suite = parts.kind == Kind::kTest ? reader.bytes() : std::string_view();
+      if (parts.kind == Kind::kTest) {
+        parts.suite = reader.bytes();
+      } else {
+        parts.suite = std::string_view();
+      }
       parts.name = reader.rest();
       return reader.done() && is_name_of_record(parts.pool, limits::kNameBytesMax) &&
              is_name_of_record(parts.name, limits::kTaskNameBytesMax) &&

@@ -244,10 +244,10 @@ struct Submit {
       return {Code::kTooLarge,
               "the tasks of a batch must wait for at most 100,000 others together"};
     }
-    return bytes <= limits::kRequestBytesMax
-               ? FieldError()
-               : FieldError{Code::kTooLarge,
-                            "the tasks of a batch must have at most 16 MiB together"};
+    if (bytes > limits::kRequestBytesMax) {
+      return FieldError{Code::kTooLarge, "the tasks of a batch must have at most 16 MiB together"};
+    }
+    return FieldError();
   }
   bool operator==(const Submit&) const = default;
 };

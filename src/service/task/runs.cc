@@ -23,7 +23,10 @@ bool has_same_needs(const Submit::Task& a, const Submit::Task& b) {
 // Returns the number of tasks that depend on this task, including cancelled ones.
 size_t followers_of(const Run& run, TaskNumber number) {
   const auto found = run.followers.find(number);
-  return found == run.followers.end() ? 0 : found->second.size();
+  if (found == run.followers.end()) {
+    return 0;
+  }
+  return found->second.size();
 }
 
 size_t size_of_task(const Submit::Task& task) {
@@ -38,12 +41,18 @@ std::string work_item(RunNumber run) { return run_key(Kind::kShared, run); }
 
 Stamp end_of_time(const RunRecord& run) {
   const Duration limit = run.settings.time_limit;
-  return limit == Duration() ? Stamp::never() : run.created_at + limit;
+  if (limit == Duration()) {
+    return Stamp::never();
+  }
+  return run.created_at + limit;
 }
 
 Stamp end_of_idleness(const RunRecord& run) {
   const Duration limit = run.settings.seal_after;
-  return limit == Duration() || run.counts.living() != 0 ? Stamp::never() : run.changed_at + limit;
+  if (limit == Duration() || run.counts.living() != 0) {
+    return Stamp::never();
+  }
+  return run.changed_at + limit;
 }
 
 Stamp deadline_of(const RunRecord& run) {
@@ -53,14 +62,20 @@ Stamp deadline_of(const RunRecord& run) {
   if (run.state == RunState::kEnded) {
     return run.ended_at + run.settings.keep;
   }
-  return run.outcome != RunOutcome::kNone ? Stamp::never()
-                                          : std::min(end_of_time(run), end_of_idleness(run));
+  if (run.outcome != RunOutcome::kNone) {
+    return Stamp::never();
+  }
+  return std::min(end_of_time(run), end_of_idleness(run));
 }
 
 RunOutcome outcome_of(const Counts& counts) {
-  return counts.failed + counts.lost + counts.not_run > 0 ? RunOutcome::kFailed
-         : counts.cancelled > 0                           ? RunOutcome::kCancelled
-                                                          : RunOutcome::kPassed;
+  if (counts.failed + counts.lost + counts.not_run > 0) {
+    return RunOutcome::kFailed;
+  }
+  if (counts.cancelled > 0) {
+    return RunOutcome::kCancelled;
+  }
+  return RunOutcome::kPassed;
 }
 
 void finish_if_done(Run& run, const ApplyContext& context) {
@@ -69,8 +84,9 @@ void finish_if_done(Run& run, const ApplyContext& context) {
                         (record.state == RunState::kOpen && record.outcome != RunOutcome::kNone);
   if (is_whole && record.counts.living() == 0) {
     record.state = RunState::kEnded;
-    record.outcome =
-        record.outcome == RunOutcome::kNone ? outcome_of(record.counts) : record.outcome;
+    if (record.outcome == RunOutcome::kNone) {
+      record.outcome = outcome_of(record.counts);
+    }
     record.ended_at = context.at;
   }
 }
@@ -171,7 +187,10 @@ Status Runs::check_tasks(const Run* run, const Submit& command, uint64_t first,
     return Status(Code::kQuotaExceeded,
                   "the tasks of the pool have too many different requirements");
   }
-  return book_.has_room(bytes) ? Status::success() : full_of("bytes of tasks");
+  if (!book_.has_room(bytes)) {
+    return full_of("bytes of tasks");
+  }
+  return Status::success();
 }
 
 // Checks that the table has room for `plan.shared`, the data that workers receive with each task of
@@ -181,10 +200,11 @@ Status Runs::check_shared(const Run* run, const Plan& plan) const {
   const auto before =
       run == nullptr ? std::nullopt : table_.find(run_key(Kind::kShared, run->number));
   const size_t old = before.value_or("").size();
-  return size <= old || book_.has_room(size - old)
-             ? Status::success()
-             : Status(Code::kQuotaExceeded,
-                      "the group has no room for 'shared': drop runs that have ended");
+  if (size > old && !book_.has_room(size - old)) {
+    return Status(Code::kQuotaExceeded,
+                  "the group has no room for 'shared': drop runs that have ended");
+  }
+  return Status::success();
 }
 
 void Runs::configure(Run& run, const Plan& plan) {
@@ -272,9 +292,10 @@ Answer Runs::run(const Rerun& command, const ApplyContext& context) {
   }
   // Copy `submit`, because its tasks point into the table, which run() is about to change.
   const Answer answer = run(*OwnedVerb<Submit>(submit), context);
-  return std::holds_alternative<Status>(answer)
-             ? answer
-             : Answer(Retried{book_.find_run(command.pool, name)->record->name});
+  if (std::holds_alternative<Status>(answer)) {
+    return answer;
+  }
+  return Retried{book_.find_run(command.pool, name)->record->name};
 }
 
 Result<Submit::Task> Runs::task_to_retry(const Run& run, TaskNumber number) const {

@@ -195,9 +195,10 @@ std::string_view reason_of(const RunRecord& run) {
 // reports a message. A timeout without a message therefore came from the cluster's own deadline
 // (result_deadline() in tasks.cc).
 std::string_view message_of(const Try& last) {
-  return last.verdict == Verdict::kTimedOut && last.message.empty()
-             ? "its worker did not stop it in time"
-             : last.message;
+  if (last.verdict == Verdict::kTimedOut && last.message.empty()) {
+    return "its worker did not stop it in time";
+  }
+  return last.message;
 }
 
 TaskResult result_of(const Attempt& attempt, const Try& last, bool details) {
@@ -230,9 +231,10 @@ bool is_wanted(const RunRecord& run, List::Which which) {
     case List::Which::kAll: return true;
     case List::Which::kRunning: return run.state != RunState::kEnded;
     case List::Which::kFailed:
-      return run.outcome == RunOutcome::kNone
-                 ? run.counts.failed + run.counts.lost > 0
-                 : run.outcome == RunOutcome::kFailed || run.outcome == RunOutcome::kTimedOut;
+      if (run.outcome == RunOutcome::kNone) {
+        return run.counts.failed + run.counts.lost > 0;
+      }
+      return run.outcome == RunOutcome::kFailed || run.outcome == RunOutcome::kTimedOut;
     case List::Which::kPassed: return run.outcome == RunOutcome::kPassed;
     case List::Which::kCancelled: return run.outcome == RunOutcome::kCancelled;
   }
@@ -267,7 +269,10 @@ RunView view_of(const Book& book, const Run& run, Holdups& holdups) {
 Answer answer(const Book& book, const Info& query) {
   const Run* const run = book.find_run(query.pool, query.run);
   Holdups holdups;
-  return run == nullptr ? Answer(no_such_run()) : Answer(view_of(book, *run, holdups));
+  if (run == nullptr) {
+    return no_such_run();
+  }
+  return view_of(book, *run, holdups);
 }
 
 Answer answer(const Book& book, const Wait& query) {
@@ -276,7 +281,10 @@ Answer answer(const Book& book, const Wait& query) {
     return no_such_run();
   }
   const RunRecord& record = *run->record;
-  return record.state == RunState::kEnded ? Ended{true, record.outcome, record.counts} : Ended();
+  if (record.state != RunState::kEnded) {
+    return Ended();
+  }
+  return Ended{true, record.outcome, record.counts};
 }
 
 // Runs are listed newest first, and the cursor for the next page is a creation time in
@@ -360,7 +368,10 @@ Sentence why_of(const Book& book, const Run& run, const Task& task, Holdups& hol
   std::string numbers;
   for (const TaskNumber other : others) {
     if (book.course_of(run.number, other).state != TaskState::kEnded) {
-      numbers += (numbers.empty() ? "" : ", ") + std::to_string(other.value());
+      if (!numbers.empty()) {
+        numbers += ", ";
+      }
+      numbers += std::to_string(other.value());
     }
   }
   return {(is_one ? "task " : "tasks ") + numbers + " must end first"};
@@ -457,7 +468,9 @@ Answer answer(const Book& book, const Audit& query) {
     const std::string tries = task_key(run->number, number, Part::kTry);
     for (Table::Cursor one = book.table().at_or_after(tries);
          one.valid() && one.key().starts_with(tries); one.next()) {
-      proof.superseded += parsed<Try>(one.record()).superseded ? 1 : 0;
+      if (parsed<Try>(one.record()).superseded) {
+        ++proof.superseded;
+      }
     }
     page.tasks.push_back(proof);
   }

@@ -26,9 +26,18 @@ void Suites::remember(const std::string& key, const Outcome& outcome, Stamp at) 
     test.expected = test.expected + (outcome.duration - test.expected) / (kOldShare + 1);
   }
   ++test.runs;
-  test.failures += outcome.has_failed ? 1 : 0;
-  test.flakes += outcome.is_flaky ? 1 : 0;
-  std::string last(1, outcome.has_failed ? 'F' : outcome.is_flaky ? 'f' : 'p');
+  if (outcome.has_failed) {
+    ++test.failures;
+  }
+  if (outcome.is_flaky) {
+    ++test.flakes;
+  }
+  std::string last = "p";
+  if (outcome.has_failed) {
+    last = "F";
+  } else if (outcome.is_flaky) {
+    last = "f";
+  }
   last.append(test.last.substr(0, TestRecord::kResultsMax - 1));
   test.last = last;
   test.at = at;
@@ -77,7 +86,10 @@ bool Suites::restore(std::string_view record) {
 
 Duration Suites::expected(std::string_view key) const {
   const auto test = table_.find(key);
-  return test.has_value() ? parsed<TestRecord>(*test).expected : Duration();
+  if (!test.has_value()) {
+    return Duration();
+  }
+  return parsed<TestRecord>(*test).expected;
 }
 
 HistoryPage Suites::page(const History& query) const {
@@ -100,7 +112,9 @@ HistoryPage Suites::page(const History& query) const {
       page.tests.push_back({name, test.expected, test.runs, test.failures, test.flakes, test.last});
     }
   }
-  page.next = page.more ? page.next : std::string_view();
+  if (!page.more) {
+    page.next = std::string_view();
+  }
   return page;
 }
 

@@ -52,7 +52,10 @@ uint64_t& place_of(Counts& counts, Verdict verdict) {
 // still sends heartbeats but does not stop the task.
 Stamp result_deadline(const Submit::Task& task, Stamp started_at) {
   constexpr Duration kResultGrace = Duration::seconds(60);
-  return task.time_limit == Duration() ? Stamp() : started_at + task.time_limit + kResultGrace;
+  if (task.time_limit == Duration()) {
+    return Stamp();
+  }
+  return started_at + task.time_limit + kResultGrace;
 }
 
 void enter_stopping(Run& run, const Task& task, const Try& attempt) {
@@ -77,7 +80,9 @@ void Tasks::enter(Run& run, const Task& task) {
   }
   if (course.state == TaskState::kEnded) {
     ++place_of(record.counts, course.last.verdict);
-    record.counts.flaky += course.flaky ? 1 : 0;
+    if (course.flaky) {
+      ++record.counts.flaky;
+    }
     return;
   }
   record.expected_left = record.expected_left + counted(task.spec.expected);
@@ -106,7 +111,9 @@ void Tasks::leave(Run& run, const Task& task) {
   }
   if (course.state == TaskState::kEnded) {
     --place_of(record.counts, course.last.verdict);
-    record.counts.flaky -= course.flaky ? 1 : 0;
+    if (course.flaky) {
+      --record.counts.flaky;
+    }
     return;
   }
   record.expected_left = record.expected_left - counted(task.spec.expected);
@@ -250,7 +257,11 @@ void Tasks::lease(Run& run, TaskNumber number, const Worker& worker, Sequence to
   // Clients page through task changes by sequence number, so each change needs a unique number. The
   // attempt's token can serve as that number. But the tasks of a batch share a token, so all except
   // the first get a new number.
-  next.changed = run.changed.contains(token) ? run.next_sequence(context) : token;
+  if (run.changed.contains(token)) {
+    next.changed = run.next_sequence(context);
+  } else {
+    next.changed = token;
+  }
   next.until = result_deadline(task.spec, context.at);
   next.last = {.token = token,
                .worker = worker.name,
@@ -270,9 +281,15 @@ Fate Tasks::record_result(Run& run, const Task& task, const Try& result,
   next.last = result;
   next.changed = run.next_sequence(context);
   next.until = {};
-  next.losses += is_lost ? 1 : 0;
-  next.failures += has_failed ? 1 : 0;
-  run.record->counts.attempts_lost += is_lost ? 1 : 0;
+  if (is_lost) {
+    ++next.losses;
+  }
+  if (has_failed) {
+    ++next.failures;
+  }
+  if (is_lost) {
+    ++run.record->counts.attempts_lost;
+  }
   // touch_totals() marks the record of totals as dirty. That is needed even if no worker was lost,
   // because suites_.remember() below may change another field of that record: the position at which
   // old test histories are evicted next.
@@ -283,10 +300,14 @@ Fate Tasks::record_result(Run& run, const Task& task, const Try& result,
   const bool runs_again = is_lost ? next.losses < limits::kTaskLossesMax
                                   : has_failed && !is_final && next.failures <= retries;
   if (runs_again && run.record->outcome == RunOutcome::kNone) {
-    const Duration pause = MUTANT(task_loses_tasks_of_lost_workers) && is_lost
-                               ? Duration::seconds(86'400)
-                           : is_lost ? Duration()
-                                     : pause_after(next.failures, settings.backoff);
+    Duration pause;
+    if (MUTANT(task_loses_tasks_of_lost_workers) && is_lost) {
+      pause = Duration::seconds(86'400);
+    } else if (is_lost) {
+      pause = Duration();
+    } else {
+      pause = pause_after(next.failures, settings.backoff);
+    }
     next.state = pause == Duration() ? TaskState::kWaiting : TaskState::kDelayed;
     next.until = pause == Duration() ? Stamp() : context.at + pause;
     change(run, task, next);
@@ -300,9 +321,10 @@ Fate Tasks::record_result(Run& run, const Task& task, const Try& result,
   const bool has_run =
       has_failed || (is_success(result.verdict) && result.verdict != Verdict::kSkipped);
   // Build the key first: change() invalidates `task.spec.name`, which points into the table.
-  const std::string test = settings.suite.empty() || !has_run
-                               ? std::string()
-                               : test_key(run.pool->name, settings.suite, task.spec.name);
+  std::string test;
+  if (!settings.suite.empty() && has_run) {
+    test = test_key(run.pool->name, settings.suite, task.spec.name);
+  }
   const Suites::Outcome outcome = {result.duration, has_failed, next.flaky};
   const bool is_good = is_success(result.verdict);
   change(run, task, next);
@@ -355,7 +377,9 @@ uint64_t Tasks::end_unrun(Run& run, TaskNumber number, Verdict verdict,
   next.state = TaskState::kEnded;
   next.changed = run.next_sequence(context);
   next.until = {};
-  next.last = was_running ? next.last : Try();
+  if (!was_running) {
+    next.last = Try();
+  }
   next.last.verdict = verdict;
   next.last.stopping = was_running && !MUTANT(task_frees_what_still_runs);
   change(run, task, next);
@@ -459,7 +483,9 @@ Fate Tasks::report(Run& run, const TaskResult& result, const ApplyContext& conte
     now.value = fitting(result.value);
     if (Worker* const worker = book_.find_worker(run.pool->name, now.worker)) {
       ++worker->record->done;
-      worker->record->failed += is_failure(result.verdict) ? 1 : 0;
+      if (is_failure(result.verdict)) {
+        ++worker->record->failed;
+      }
       book_.touch(*worker);
     }
     return record_result(run, task, now, context, result.is_final);

@@ -240,10 +240,10 @@ struct Report {
     for (const TaskResult& result : results) {
       bytes += result.message.size() + result.output.size() + result.value.size();
     }
-    return bytes <= limits::kScanBytesMax
-               ? FieldError()
-               : FieldError{Code::kTooLarge,
-                            "the output of a batch must have at most 8 MiB together"};
+    if (bytes > limits::kScanBytesMax) {
+      return FieldError{Code::kTooLarge, "the output of a batch must have at most 8 MiB together"};
+    }
+    return FieldError();
   }
   bool operator==(const Report&) const = default;
 };

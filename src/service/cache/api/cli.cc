@@ -63,7 +63,10 @@ Exit load(Session& session) {
         return loaded.load.none() ? printed(session, loaded.value)
                                   : std::to_string(loaded.load.value()) + "\n";
       });
-      return answer.ok() && !answer->load.none() ? Exit::kRefused : exit;
+      if (answer.ok() && !answer->load.none()) {
+        return Exit::kRefused;
+      }
+      return exit;
     }
   }
 }
@@ -82,7 +85,10 @@ Exit write_value(Session& session, V verb) {
   const Exit exit = show(session, answer, [](const auto& written) {
     return written.version == 0 ? "not stored: the key has another version\n" : "stored\n";
   });
-  return answer.ok() && answer->version == 0 ? Exit::kRefused : exit;
+  if (answer.ok() && answer->version == 0) {
+    return Exit::kRefused;
+  }
+  return exit;
 }
 
 Result<uint64_t> number_in(const Session& session, std::string_view flag) {
@@ -93,14 +99,18 @@ Exit put(Session& session) { return write_value(session, cache::Put()); }
 
 Exit cas(Session& session) {
   const Result<uint64_t> version = number_in(session, "--version");
-  return version.ok() ? write_value(session, cache::Cas{.version = *version})
-                      : session.fail_input(version.status());
+  if (!version.ok()) {
+    return session.fail_input(version.status());
+  }
+  return write_value(session, cache::Cas{.version = *version});
 }
 
 Exit store(Session& session) {
   const Result<uint64_t> number = number_in(session, "--load");
-  return number.ok() ? write_value(session, cache::Store{.load = cache::LoadNumber(*number)})
-                     : session.fail_input(number.status());
+  if (!number.ok()) {
+    return session.fail_input(number.status());
+  }
+  return write_value(session, cache::Store{.load = cache::LoadNumber(*number)});
 }
 
 Exit put_many(Session& session) {
@@ -120,16 +130,21 @@ Exit put_many(Session& session) {
 std::string describe_backing(const cache::RegionInfo& region) {
   using Kind = cache::BackingKind;
   const Duration delay = region.write_back;
-  std::string text = region.backing == Kind::kNone ? "values are only in the memory of the nodes"
-                     : region.backing == Kind::kRedis
-                         ? "values are in the Redis server " + std::string(region.redis)
-                         : "values are in the keyspace of the same name";
+  std::string text = "values are in the keyspace of the same name";
+  if (region.backing == Kind::kNone) {
+    text = "values are only in the memory of the nodes";
+  } else if (region.backing == Kind::kRedis) {
+    text = "values are in the Redis server " + std::string(region.redis);
+  }
   return text +
          (delay == Duration() ? "\n" : ", where they are saved after " + shown_span(delay) + "\n");
 }
 
 std::string shown_rate(uint64_t hits, uint64_t misses) {
-  return hits + misses == 0 ? "-" : std::to_string(hits * 100 / (hits + misses)) + " %";
+  if (hits + misses == 0) {
+    return "-";
+  }
+  return std::to_string(hits * 100 / (hits + misses)) + " %";
 }
 
 void add_counts(std::initializer_list<uint64_t> counts, std::vector<std::string>& row) {
@@ -145,9 +160,11 @@ std::string describe(const cache::RegionInfo& region) {
   text += "each node keeps at most " + std::to_string(region.entries_max) + " values and " +
           std::to_string(region.bytes_max) + " bytes, evicted by " + word_for(region.eviction) +
           "\n";
-  text += region.ttl == Duration()
-              ? "by default, values never expire\n"
-              : "by default, values are valid for " + shown_span(region.ttl) + "\n";
+  if (region.ttl == Duration()) {
+    text += "by default, values never expire\n";
+  } else {
+    text += "by default, values are valid for " + shown_span(region.ttl) + "\n";
+  }
   std::vector<std::vector<std::string>> rows = {{"NODE", "VALUES", "M", "E", "S", "I", "BYTES",
                                                  "HITS", "MISSES", "HIT RATE", "EVICTED",
                                                  "INVALIDATED", "MESSAGES"}};

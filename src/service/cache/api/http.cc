@@ -27,7 +27,10 @@ struct RouteContext {
 // Returns the region that the URL path names. The legacy routes name none, and use the default.
 std::string_view region_of(const Request& request) {
   constexpr size_t kRegionAndKey = 2;
-  return request.parameters.size() < kRegionAndKey ? kDefaultRegion : request.parameter("region");
+  if (request.parameters.size() < kRegionAndKey) {
+    return kDefaultRegion;
+  }
+  return request.parameter("region");
 }
 
 Status get(RouteContext& context, const Request& request, const Responder& responder) {
@@ -82,7 +85,9 @@ std::string_view raw_json_field(std::string_view object, size_t position) {
   for (size_t at = 0;; ++at) {
     const char c = object[at];
     if (is_in_string) {
-      at += c == '\\' ? 1 : 0;
+      if (c == '\\') {
+        ++at;
+      }
       is_in_string = c != '"';
     } else if (depth == 1 && c == ':') {
       begin = object.find_first_not_of(kSpace, at + 1);
@@ -90,8 +95,12 @@ std::string_view raw_json_field(std::string_view object, size_t position) {
       return object.substr(begin, object.find_last_not_of(kSpace, at - 1) + 1 - begin);
     } else {
       is_in_string = c == '"';
-      depth += c == '{' || c == '[' ? 1 : 0;
-      depth -= c == '}' || c == ']' ? 1 : 0;
+      if (c == '{' || c == '[') {
+        ++depth;
+      }
+      if (c == '}' || c == ']') {
+        --depth;
+      }
     }
   }
 }

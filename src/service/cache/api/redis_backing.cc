@@ -61,7 +61,10 @@ Status status_of(const Status& status, const RedisReply& reply) {
   if (reply.is_error) {
     return {Code::kUnavailable, "the Redis server returned an error: " + reply.items.front()};
   }
-  const std::string_view said = reply.items.empty() ? std::string_view() : reply.items.front();
+  std::string_view said;
+  if (!reply.items.empty()) {
+    said = reply.items.front();
+  }
   if (said == "late") {
     return {Code::kPreconditionFailed, "a later access to the key has superseded this write"};
   }
@@ -69,8 +72,10 @@ Status status_of(const Status& status, const RedisReply& reply) {
     return {Code::kTooLarge, "the value in the Redis server is longer than 8 MiB"};
   }
   const bool is_known = said == "value" || said == "none" || said == "done";
-  return is_known ? Status()
-                  : Status(Code::kUnavailable, "the Redis server sent an unexpected response");
+  if (!is_known) {
+    return Status(Code::kUnavailable, "the Redis server sent an unexpected response");
+  }
+  return Status();
 }
 
 }  // namespace
@@ -87,16 +92,18 @@ RedisLink* RedisBacking::link_of(const Region& region) {
     return found->second.get();
   }
   const auto parsed = service::cache::parse_redis(address);
-  return parsed.ok() ? links_.emplace(address, std::make_shared<RedisLink>(world_, *parsed))
-                           .first->second.get()
-                     : nullptr;
+  if (!parsed.ok()) {
+    return nullptr;
+  }
+  return links_.emplace(address, std::make_shared<RedisLink>(world_, *parsed)).first->second.get();
 }
 
 Status RedisBacking::ready(const Region& region) {
   const RedisLink* const link = link_of(region);
-  return link == nullptr
-             ? Status(Code::kInternal, "the stored address of the Redis server is invalid")
-             : link->ready();
+  if (link == nullptr) {
+    return Status(Code::kInternal, "the stored address of the Redis server is invalid");
+  }
+  return link->ready();
 }
 
 void RedisBacking::load(const Access& access, Loaded done) {
@@ -115,7 +122,11 @@ void RedisBacking::load(const Access& access, Loaded done) {
                  // A load changes no value, so even after a broken connection it is safe to retry.
                  const Code code = outcome.code();
                  const bool is_final = code == Code::kTooLarge || code == Code::kPreconditionFailed;
-                 done(is_final ? outcome : Status(Code::kUnavailable, outcome.message()), {});
+                 if (is_final) {
+                   done(outcome, {});
+                 } else {
+                   done(Status(Code::kUnavailable, outcome.message()), {});
+                 }
                  return;
                }
                int64_t left = 0;

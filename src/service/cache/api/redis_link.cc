@@ -109,7 +109,10 @@ Status RedisLink::unreachable() const {
 }
 
 Status RedisLink::ready() const {
-  return state_ == State::kUp || problem_.empty() ? Status() : unreachable();
+  if (state_ != State::kUp && !problem_.empty()) {
+    return unreachable();
+  }
+  return Status();
 }
 
 void RedisLink::call(const std::vector<std::string_view>& words, Done done) {

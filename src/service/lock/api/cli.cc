@@ -283,8 +283,10 @@ Exit lock_release(Session& session) {
   }
   return show(session, ask(session, release, {"--domain"}), [](const lock::Released& released) {
     const uint64_t left = released.left;
-    return left == 0 ? std::string("released\n")
-                     : "still held " + std::to_string(left) + " time(s)\n";
+    if (left == 0) {
+      return std::string("released\n");
+    }
+    return "still held " + std::to_string(left) + " time(s)\n";
   });
 }
 
@@ -300,13 +302,21 @@ namespace {
 constexpr Duration kSilence = Duration::seconds(15);
 
 std::string mode_of(const lock::LockSummary& lock) {
-  return lock.limit == 0 ? word_for(lock.mode)
-                         : std::to_string(lock.used) + "/" + std::to_string(lock.limit);
+  if (lock.limit == 0) {
+    return word_for(lock.mode);
+  }
+  return std::to_string(lock.used) + "/" + std::to_string(lock.limit);
 }
 
 std::string holder_of(const lock::LockSummary& lock) {
-  const std::string others = lock.holders > 1 ? " +" + std::to_string(lock.holders - 1) : "";
-  return lock.holders == 0 ? "-" : shown(lock.owner) + others;
+  std::string others;
+  if (lock.holders > 1) {
+    others = " +" + std::to_string(lock.holders - 1);
+  }
+  if (lock.holders == 0) {
+    return "-";
+  }
+  return shown(lock.owner) + others;
 }
 
 std::string seconds_of(Duration span) {
@@ -381,7 +391,10 @@ class LockLines {
  private:
   bool show_line(const std::string& line) {
     const auto event = client::received<lock::LockSummary>(client::parse_body(line, "a node"));
-    const std::string type = event.ok() ? get_bytes(event->body->tree.get_object(), "type") : "";
+    std::string type;
+    if (event.ok()) {
+      type = get_bytes(event->body->tree.get_object(), "type");
+    }
     if (type != "lock" && type != "free") {
       return true;
     }
@@ -390,10 +403,12 @@ class LockLines {
   }
   static std::string describe(const std::string& type, const lock::LockSummary& event) {
     const std::string name = shown(event.name);
-    return type == "free" ? "free\t" + name + "\n"
-                          : "lock\t" + name + "\t" + mode_of(event) + "\t" + holder_of(event) +
-                                "\t" + std::to_string(event.waiters) + " waiting\ttoken " +
-                                std::to_string(event.token.value()) + "\n";
+    if (type == "free") {
+      return "free\t" + name + "\n";
+    }
+    return "lock\t" + name + "\t" + mode_of(event) + "\t" + holder_of(event) + "\t" +
+           std::to_string(event.waiters) + " waiting\ttoken " +
+           std::to_string(event.token.value()) + "\n";
   }
 
   Session& session_;
@@ -418,7 +433,10 @@ std::string holders_of(Session& session, std::string_view name) {
 
 // Lists the locks in use, and fetches page after page until the list is complete.
 Exit lock_list(Session& session) {
-  const std::string prefix = session.arguments().words.empty() ? "" : session.arguments().words[0];
+  std::string prefix;
+  if (!session.arguments().words.empty()) {
+    prefix = session.arguments().words[0];
+  }
   std::vector<std::vector<std::string>> rows = {{"NAME", "MODE", "HELD BY", "WAITING", "TOKEN"}};
   std::string after;
   for (bool more = true; more;) {

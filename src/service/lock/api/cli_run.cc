@@ -171,7 +171,11 @@ bool Child::ended() {
   for (pid_t gone = waitpid(-1, &status, WNOHANG); gone > 0; gone = waitpid(-1, &status, WNOHANG)) {
     if (gone == pid_) {
       ended_ = true;
-      code_ = WIFEXITED(status) ? WEXITSTATUS(status) : kBySignal + WTERMSIG(status);
+      if (WIFEXITED(status)) {
+        code_ = WEXITSTATUS(status);
+      } else {
+        code_ = kBySignal + WTERMSIG(status);
+      }
     }
   }
   return ended_;
@@ -453,7 +457,9 @@ bool Keeper::holds(client::HttpClient& http, uint64_t broken) {
     return true;
   }
   const Result<bool> said = holds(http);
-  broken_seen_ = said.ok() ? broken : broken_seen_;
+  if (said.ok()) {
+    broken_seen_ = broken;
+  }
   return !said.ok() || *said;
 }
 
@@ -503,7 +509,10 @@ constexpr Duration kReleaseTimeout = Duration::seconds(1);
 Result<Duration> duration_of(const Arguments& arguments, std::string_view flag,
                              Duration otherwise) {
   const auto text = arguments.value(flag);
-  return text ? parse_span(*text, flag, {.max = kWaitMax}) : otherwise;
+  if (text) {
+    return parse_span(*text, flag, {.max = kWaitMax});
+  }
+  return otherwise;
 }
 
 // Waits until the command has ended. Returns true if it was stopped because the lease was lost;
@@ -620,8 +629,10 @@ void tell_whom_it_waits_for(Session& session, const Plan& plan) {
   const Arguments& arguments = session.arguments();
   const bool is_exclusive = !arguments.has("--shared") && !arguments.has("--permits");
   for (const std::string& name : plan.names) {
-    const std::string holders =
-        is_exclusive && plan.wait > Duration() ? holders_of(session, name) : "";
+    std::string holders;
+    if (is_exclusive && plan.wait > Duration()) {
+      holders = holders_of(session, name);
+    }
     if (!holders.empty() && holders.find(plan.owner) == std::string::npos) {
       session.io().error("waiting: " + shown(name) + " is held by " + holders + "\n");
     }
@@ -698,7 +709,10 @@ uint64_t token_of(Session& session, const Plan& plan, uint64_t granted) {
     return granted;
   }
   const auto own = std::ranges::find(lock->holders, plan.owner, &lock::Holder::owner);
-  return own == lock->holders.end() ? granted : own->token.value();
+  if (own == lock->holders.end()) {
+    return granted;
+  }
+  return own->token.value();
 }
 
 Exit say_that_it_did_not_run(Session& session) {

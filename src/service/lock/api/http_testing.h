@@ -78,7 +78,10 @@ class LockGroup final : public state::NotifyingProposer {
   struct Heard final : state::Heard {
     [[nodiscard]] Duration silence_of(state::ServiceId, std::string_view subject) const override {
       const auto found = at.find(std::string(subject));
-      return found == at.end() ? Duration::seconds(1'000'000) : now - found->second;
+      if (found == at.end()) {
+        return Duration::seconds(1'000'000);
+      }
+      return now - found->second;
     }
     std::map<std::string, Stamp> at;
     Stamp now;

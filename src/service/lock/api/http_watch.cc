@@ -56,8 +56,10 @@ class LockWatches::LockWatch final : public verb::Watch {
     bool is_one = false;
 
     [[nodiscard]] lock::Query query() const {
-      return is_one ? lock::Query(lock::Info{domain, name})
-                    : lock::Query(lock::List{.domain = domain, .prefix = name});
+      if (is_one) {
+        return lock::Query(lock::Info{domain, name});
+      }
+      return lock::Query(lock::List{.domain = domain, .prefix = name});
     }
   };
 

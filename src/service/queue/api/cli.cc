@@ -160,10 +160,12 @@ Exit queue_produce(Session& session) {
   if (arguments.has("--lines")) {
     const bool has_more = arguments.words.size() > 1 || arguments.has("--file") ||
                           arguments.has("--id") || arguments.has("--priority");
-    return has_more ? session.usage_error(
-                          "--lines reads its messages from standard input, and cannot be used with "
-                          "--id or --priority")
-                    : produce_lines(session);
+    if (has_more) {
+      return session.usage_error(
+          "--lines reads its messages from standard input, and cannot be used with "
+          "--id or --priority");
+    }
+    return produce_lines(session);
   }
   Result<std::string> body = read_value(session, 1);
   if (!body.ok()) {
@@ -179,7 +181,10 @@ Exit queue_produce(Session& session) {
   const auto answer = client::received<queue::Produced::Shown>(client::body_of(
       session.write({.method = "POST", .target = target.text(), .body = std::move(*body)})));
   return show(session, answer, [](const queue::Produced::Shown& sent) {
-    const std::string id = sent.ids.empty() ? "" : std::to_string(sent.ids.front().value());
+    std::string id;
+    if (!sent.ids.empty()) {
+      id = std::to_string(sent.ids.front().value());
+    }
     return (sent.known == 0 ? "sent " : "known as ") + id + "\n";
   });
 }
@@ -220,7 +225,10 @@ Exit queue_consume(Session& session) {
   }
   if (arguments.has("--ack")) {
     const Status acked = ask(session, ack, {"--fence", "--fence-domain"});
-    return acked.ok() ? Exit::kDone : session.fail(acked);
+    if (!acked.ok()) {
+      return session.fail(acked);
+    }
+    return Exit::kDone;
   }
   return Exit::kDone;
 }
@@ -251,11 +259,17 @@ std::vector<std::string> setting_row(std::string name, const json::value& value)
   const bool is_span = name.ends_with("_ms");
   name.resize(name.size() - (is_span ? 3 : 0));
   std::replace(name.begin(), name.end(), '_', '-');
+  if (value.is_bool()) {
+    return {name, value.get_bool() ? "yes" : "no"};
+  }
   const std::string text = json::serialize(value);
-  return {name, value.is_bool() ? (value.get_bool() ? "yes" : "no")
-                : text == "0"   ? "none"
-                : is_span       ? shown_span(value.to_number<uint64_t>())
-                                : text};
+  if (text == "0") {
+    return {name, "none"};
+  }
+  if (is_span) {
+    return {name, shown_span(value.to_number<uint64_t>())};
+  }
+  return {name, text};
 }
 
 // Appends the message counts to a table row: the columns WAITING through BYTES.
@@ -293,7 +307,10 @@ std::string describe(const std::string& name, const Received<queue::QueueDetails
 
 // Lists the queues, and fetches page after page until the list is complete.
 Exit queue_list(Session& session) {
-  const std::string prefix = session.arguments().words.empty() ? "" : session.arguments().words[0];
+  std::string prefix;
+  if (!session.arguments().words.empty()) {
+    prefix = session.arguments().words[0];
+  }
   std::vector<std::vector<std::string>> rows = {
       {"NAME", "WAITING", "DELAYED", "IN FLIGHT", "DEAD", "BYTES"}};
   std::string after;

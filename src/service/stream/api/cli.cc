@@ -138,15 +138,20 @@ Exit resume(Session& session) {
 }
 
 Exit list(Session& session) {
-  const std::string prefix = session.arguments().words.empty() ? "" : session.arguments().words[0];
+  std::string prefix;
+  if (!session.arguments().words.empty()) {
+    prefix = session.arguments().words[0];
+  }
   return show(session, ask(session, jobs::List{prefix}), [](const jobs::JobPage& page) {
     std::vector<std::vector<std::string>> rows = {
         {"NAME", "STATE", "WORKER", "ROWS", "CHECKPOINT", "FAILURES", "ERROR"}};
     for (const auto& [name, pool, course, progress] : page.jobs) {
       std::string error(course.error.substr(0, course.error.find('\n')));
       if (error.size() < course.error.size()) {
-        error += " See: quorate stream status " + shown(name) +
-                 (pool == jobs::Info().pool ? "" : " --pool " + shown(pool));
+        error += " See: quorate stream status " + shown(name);
+        if (pool != jobs::Info().pool) {
+          error += " --pool " + shown(pool);
+        }
       }
       rows.push_back({shown(name), word_for(course.state), shown(course.worker),
                       std::to_string(progress.rows), std::to_string(progress.checkpoint),
@@ -251,10 +256,10 @@ Exit stream_main(const std::vector<std::string>& words, Io& io) {
   const bool is_for_engine =
       words.size() > command && std::find(std::begin(kEngineCommands), std::end(kEngineCommands),
                                           words[command]) != std::end(kEngineCommands);
-  return is_for_engine
-             ? hand_over_to(kEngine, asks_help ? std::vector<std::string>{"help"} : words, io)
-             : run_command("stream", "SQL over events as they arrive.", stream_commands(), words,
-                           io);
+  if (is_for_engine) {
+    return hand_over_to(kEngine, asks_help ? std::vector<std::string>{"help"} : words, io);
+  }
+  return run_command("stream", "SQL over events as they arrive.", stream_commands(), words, io);
 }
 
 // ---- the status of jobs and workers -------------------------------------------------------------
@@ -272,7 +277,10 @@ using ReceivedJob = Received<jobs::JobDetails>;
 std::string listed(const std::vector<uint64_t>& numbers, std::string_view unit = {}) {
   std::string text;
   for (const uint64_t number : numbers) {
-    text += (text.empty() ? "" : ", ") + to_string(number) + std::string(unit);
+    if (!text.empty()) {
+      text += ", ";
+    }
+    text += to_string(number) + std::string(unit);
   }
   return text;
 }
@@ -324,7 +332,10 @@ std::string describe_steps(const jobs::Report& report) {
                     to_string(step.rows_per_second), listed(step.busy, "%"),
                     key.empty() ? "" : key + " (" + to_string(step.hot_share) + "%)"});
   }
-  return rows.size() > 1 ? "\n" + table(rows) : "";
+  if (rows.size() <= 1) {
+    return "";
+  }
+  return "\n" + table(rows);
 }
 
 std::string describe_partitions(const ReceivedJob& job) {
@@ -333,7 +344,10 @@ std::string describe_partitions(const ReceivedJob& job) {
     rows.push_back({std::string(name), to_string(lag),
                     is_known(event_time) ? shown_span(job.age_of(event_time)) + " behind" : ""});
   }
-  return rows.size() > 1 ? "\n" + table(rows, 1) : "";
+  if (rows.size() <= 1) {
+    return "";
+  }
+  return "\n" + table(rows, 1);
 }
 
 std::string describe_job(const ReceivedJob& job) {

@@ -31,7 +31,10 @@ std::vector<Incident> failed_jobs(const Hosted& machine, Stamp now) {
 constexpr size_t kJobsShownMax = 1'000;
 
 uint64_t millis_since(Stamp then, Stamp now) {
-  return then == Stamp() ? 0 : static_cast<uint64_t>(std::max<int64_t>((now - then).millis(), 0));
+  if (then == Stamp()) {
+    return 0;
+  }
+  return static_cast<uint64_t>(std::max<int64_t>((now - then).millis(), 0));
 }
 
 void report_job(const stream::JobPage::Summary& job, Stamp now, Metrics& metrics) {

@@ -55,9 +55,11 @@ Status submit(RouteContext& context, const Request& request, const Responder& re
                    [id, responder, &clock = context.clock](const Result<stream::Submitted>& answer,
                                                            const Origin& origin) {
                      const SubmittedJob job{id, answer.ok() && answer->created};
-                     send_answer(answer.ok() ? Result<verb::Printable>(verb::Printable(job))
-                                             : Result<verb::Printable>(answer.status()),
-                                 origin, clock.wall(), responder);
+                     if (answer.ok()) {
+                       send_answer(verb::Printable(job), origin, clock.wall(), responder);
+                     } else {
+                       send_answer(answer.status(), origin, clock.wall(), responder);
+                     }
                    });
   return Status::success();
 }
@@ -72,10 +74,11 @@ Status tell(RouteContext& context, const Request& request, const Responder& resp
                    {.timeout = call->timeout, .caller = call->caller},
                    [responder, &clock = context.clock, part](
                        const Result<stream::JobDetails>& answer, const Origin& origin) {
-                     send_answer(answer.ok()
-                                     ? Result<verb::Printable>(verb::Printable(part(*answer)))
-                                     : Result<verb::Printable>(answer.status()),
-                                 origin, clock.wall(), responder);
+                     if (answer.ok()) {
+                       send_answer(verb::Printable(part(*answer)), origin, clock.wall(), responder);
+                     } else {
+                       send_answer(answer.status(), origin, clock.wall(), responder);
+                     }
                    });
   return Status::success();
 }

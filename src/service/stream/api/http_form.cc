@@ -17,8 +17,10 @@ std::string_view boundary_of(std::string_view content_type) {
     return {};
   }
   const std::string_view value = content_type.substr(at + kBoundary.size());
-  return value.starts_with('"') ? value.substr(1, value.find('"', 1) - 1)
-                                : value.substr(0, value.find_first_of("; "));
+  if (value.starts_with('"')) {
+    return value.substr(1, value.find('"', 1) - 1);
+  }
+  return value.substr(0, value.find_first_of("; "));
 }
 
 }  // namespace

@@ -28,20 +28,29 @@ std::string describe_counts(const task::Counts& counts) {
   std::string text;
   for (const auto& [count, name] : all) {
     if (count != 0) {
-      text += (text.empty() ? "" : ", ") + std::to_string(count) + " " + name;
+      if (!text.empty()) {
+        text += ", ";
+      }
+      text += std::to_string(count) + " " + name;
     }
   }
   return text.empty() ? "no tasks" : text;
 }
 
 Exit exit_of_run(task::RunOutcome outcome) {
-  return outcome == task::RunOutcome::kPassed ? Exit::kDone : Exit::kRefused;
+  if (outcome == task::RunOutcome::kPassed) {
+    return Exit::kDone;
+  }
+  return Exit::kRefused;
 }
 
 namespace {
 
 std::string state_of(const task::RunView& run) {
-  return run.outcome == task::RunOutcome::kNone ? word_for(run.state) : word_for(run.outcome);
+  if (run.outcome == task::RunOutcome::kNone) {
+    return word_for(run.state);
+  }
+  return word_for(run.outcome);
 }
 
 Exit list_runs(Session& session) {
@@ -63,7 +72,9 @@ Exit list_runs(Session& session) {
 
 std::string describe_run(const task::RunView& run) {
   std::string text = shown(run.name) + ": " + state_of(run);
-  text += run.reason.empty() ? "" : " (" + shown(run.reason) + ")";
+  if (!run.reason.empty()) {
+    text += " (" + shown(run.reason) + ")";
+  }
   text += "\n" + std::to_string(run.tasks) + " tasks: " + describe_counts(run.counts) + "\n";
   if (const uint64_t lost = run.counts.attempts_lost; lost != 0) {
     text += std::to_string(lost) + " attempts lost their workers and were repeated\n";
@@ -93,9 +104,11 @@ Exit wait_for_run(Session& session) {
       return session.fail(run.status());
     }
     if (run->ended) {
-      session.print(session.json()
-                        ? run->body->text
-                        : word_for(run->outcome) + ": " + describe_counts(run->counts) + "\n");
+      if (session.json()) {
+        session.print(run->body->text);
+      } else {
+        session.print(word_for(run->outcome) + ": " + describe_counts(run->counts) + "\n");
+      }
       return exit_of_run(run->outcome);
     }
   }
@@ -222,16 +235,29 @@ std::string describe_task(const task::TaskView& task) {
   const task::TaskResult& result = task.result;
   std::string word =
       task.state == task::TaskState::kEnded ? word_for(result.verdict) : word_for(task.state);
-  word = task.flaky ? "flaky" : word;
+  if (task.flaky) {
+    word = "flaky";
+  }
   const std::string number = std::to_string(task.task.value());
   std::string text = std::string(std::max<size_t>(number.size(), 5) - number.size(), ' ') + number;
   text += "  " + word + std::string(std::max<size_t>(word.size() + 2, 11) - word.size(), ' ');
-  text += shown(task.name) + (task.arguments.empty() ? "" : "(" + shown(task.arguments) + ")");
-  text += result.duration == Duration() ? "" : "  " + shown_span(result.duration);
-  text += task.worker.empty() ? "" : "  on " + shown(task.worker);
-  text += task.tries < 2 ? "" : ", " + std::to_string(task.tries) + " attempts";
+  text += shown(task.name);
+  if (!task.arguments.empty()) {
+    text += "(" + shown(task.arguments) + ")";
+  }
+  if (result.duration != Duration()) {
+    text += "  " + shown_span(result.duration);
+  }
+  if (!task.worker.empty()) {
+    text += "  on " + shown(task.worker);
+  }
+  if (task.tries >= 2) {
+    text += ", " + std::to_string(task.tries) + " attempts";
+  }
   for (const std::string_view line : {result.message, std::string_view(task.why.text)}) {
-    text += line.empty() ? "" : "\n" + std::string(kIndentOfTask, ' ') + shown(line);
+    if (!line.empty()) {
+      text += "\n" + std::string(kIndentOfTask, ' ') + shown(line);
+    }
   }
   return text + "\n";
 }
@@ -290,9 +316,10 @@ Status read_submit_flags(const Arguments& arguments, task::Plan& plan, task::Sub
 
 Exit run_submit(Session& session) {
   const Arguments& arguments = session.arguments();
-  const std::vector<std::string> labels = arguments.has("--labels")
-                                              ? split_nodes(*arguments.value("--labels"))
-                                              : std::vector<std::string>();
+  std::vector<std::string> labels;
+  if (arguments.has("--labels")) {
+    labels = split_nodes(*arguments.value("--labels"));
+  }
   task::Submit submit = {.run = arguments.words[0]};
   task::Submit::Task common = {.labels = {labels.begin(), labels.end()}};
   if (const Status status = read_submit_flags(arguments, submit.plan, common); !status.ok()) {
@@ -366,7 +393,10 @@ Exit run_follow(Session& session) {
   const Exit exit = show(session, run, [](const task::RunView& said) {
     return word_for(said.outcome) + ": " + describe_counts(said.counts) + "\n";
   });
-  return run.ok() ? exit_of_run(run->outcome) : exit;
+  if (!run.ok()) {
+    return exit;
+  }
+  return exit_of_run(run->outcome);
 }
 
 // Checks that every task was counted exactly once. The audit fails if the number of tasks differs
@@ -388,7 +418,9 @@ Exit run_audit(Session& session) {
           proof.verdict == task::Verdict::kCancelled || proof.verdict == task::Verdict::kNotRun;
       const bool was_leased = !proof.token.none() && proof.token < proof.counted;
       ++proofs;
-      without += proof.verdict == task::Verdict::kNone || !(never_ran || was_leased) ? 1 : 0;
+      if (proof.verdict == task::Verdict::kNone || !(never_ran || was_leased)) {
+        ++without;
+      }
       superseded += proof.superseded;
       query.after = std::max<uint64_t>(query.after, proof.task.value());
     }
@@ -397,13 +429,16 @@ Exit run_audit(Session& session) {
   const bool is_good =
       has_ended && proofs == last.submitted && last.ended == last.submitted && without == 0;
   if (!session.json()) {
+    const char* verdict = "audit FAILED\n";
+    if (is_good) {
+      verdict = "audit ok\n";
+    } else if (!has_ended) {
+      verdict = "the run has not ended\n";
+    }
     session.print(std::to_string(last.submitted) + " submitted, " +
                   std::to_string(proofs - without) + " counted once, " + std::to_string(without) +
                   " without a verdict; " + std::to_string(superseded) +
-                  " late results were not counted\n" +
-                  (is_good      ? "audit ok\n"
-                   : !has_ended ? "the run has not ended\n"
-                                : "audit FAILED\n"));
+                  " late results were not counted\n" + verdict);
   }
   return is_good ? Exit::kDone : Exit::kRefused;
 }
@@ -441,7 +476,10 @@ namespace {
 std::vector<std::string> row_of_worker(const task::WorkerView& worker) {
   std::string labels;
   for (const std::string_view label : worker.labels) {
-    labels += (labels.empty() ? "" : ",") + shown(label);
+    if (!labels.empty()) {
+      labels += ",";
+    }
+    labels += shown(label);
   }
   const char* const load = worker.running == 0 ? "idle" : "busy";
   return {shown(worker.name),

@@ -228,9 +228,11 @@ auto confirm(const RunStreams& parts, const Responder& responder, std::string id
   return [responder, &clock = parts.clock, id = std::move(id)](const auto& answer,
                                                                const Origin& origin) {
     const Done done{id};
-    send_answer(answer.ok() ? Result<verb::Printable>(verb::Printable(done))
-                            : Result<verb::Printable>(answer.status()),
-                origin, clock.wall(), responder);
+    if (answer.ok()) {
+      send_answer(verb::Printable(done), origin, clock.wall(), responder);
+    } else {
+      send_answer(answer.status(), origin, clock.wall(), responder);
+    }
   };
 }
 
@@ -294,9 +296,10 @@ Status submit_task(const RunStreams& parts, const Request& request, const Respon
   const Result<std::string> id = read_id(*body, "task_id");
   RETURN_IF_ERROR(id);
   const json::value* const needs = body->if_contains("worker_requirements");
-  const json::value* const labels = needs != nullptr && needs->is_object()
-                                        ? needs->get_object().if_contains("capabilities")
-                                        : nullptr;
+  const json::value* labels = nullptr;
+  if (needs != nullptr && needs->is_object()) {
+    labels = needs->get_object().if_contains("capabilities");
+  }
   const state::CommandKey key = call->key.none() ? state::CommandKey::of("task " + *id) : call->key;
   parts.api.call(
       task::Submit{.run = kRun,
@@ -314,10 +317,13 @@ Status list_tasks(const RunStreams& parts, const Request& request, const Respond
                                                    const Origin& origin) {
                    const bool is_new = !answer.ok() && answer.status().code() == Code::kNotFound;
                    const task::TaskPage none;
-                   send_answer(is_new        ? Result<verb::Printable>(verb::Printable(none))
-                               : answer.ok() ? Result<verb::Printable>(verb::Printable(*answer))
-                                             : Result<verb::Printable>(answer.status()),
-                               origin, clock.wall(), responder);
+                   Result<verb::Printable> page = verb::Printable(none);
+                   if (answer.ok()) {
+                     page = verb::Printable(*answer);
+                   } else if (!is_new) {
+                     page = answer.status();
+                   }
+                   send_answer(page, origin, clock.wall(), responder);
                  });
   return Status::success();
 }
