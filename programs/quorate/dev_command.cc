@@ -208,8 +208,10 @@ Words arguments_of(int number, const DevOptions& options) {
   };
   std::string nodes;
   for (int n = 1; n <= options.nodes; ++n) {
-    nodes += (n == 1 ? "" : ",") + std::to_string(n) + "=" + at(kRaftPort, n) +
-             ",http=" + at(kHttpPort, n);
+    if (n != 1) {
+      nodes += ",";
+    }
+    nodes += std::to_string(n) + "=" + at(kRaftPort, n) + ",http=" + at(kHttpPort, n);
   }
   const std::string digit = std::to_string(number);
   Words words = {"quorate",         "server",
@@ -412,8 +414,11 @@ class Cluster {
         kill(child.pid, signals_sent_ > 1 && !failed_ ? SIGKILL : kStopSignal);
       }
     }
-    say(signals_sent_ > 1 && !failed_ ? "killing the nodes"
-                                      : "stopping; press ctrl-C again to kill the nodes");
+    if (signals_sent_ > 1 && !failed_) {
+      say("killing the nodes");
+    } else {
+      say("stopping; press ctrl-C again to kill the nodes");
+    }
   }
 
   void say(const std::string& text) {
@@ -452,15 +457,24 @@ class Cluster {
   }
   [[nodiscard]] std::string ports(int base) const {
     const std::string last = std::to_string(options_.nodes);
-    return options_.nodes == 1 ? ""
-                               : "  (nodes 1-" + last + ": ports " + port(base, 1) + "-" +
-                                     port(base, options_.nodes) + ")";
+    if (options_.nodes == 1) {
+      return "";
+    }
+    return "  (nodes 1-" + last + ": ports " + port(base, 1) + "-" + port(base, options_.nodes) +
+           ")";
   }
   [[nodiscard]] bool shows_certificate() const { return config_.tls_clients == "required"; }
   [[nodiscard]] std::string of_quorate() const {
-    std::string flags = options_.port_offset == 0 ? "" : " --node 127.0.0.1:" + port(kHttpPort, 1);
-    flags += config_.tls() ? " --tls-authority " + config_.tls_authority : "";
-    flags += shows_certificate() ? " --tls-certificate FILE --tls-key FILE" : "";
+    std::string flags;
+    if (options_.port_offset != 0) {
+      flags = " --node 127.0.0.1:" + port(kHttpPort, 1);
+    }
+    if (config_.tls()) {
+      flags += " --tls-authority " + config_.tls_authority;
+    }
+    if (shows_certificate()) {
+      flags += " --tls-certificate FILE --tls-key FILE";
+    }
     return flags + (config_.access_control ? " --token @FILE" : "");
   }
   [[nodiscard]] std::string of_redis() const {

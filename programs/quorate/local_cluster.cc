@@ -146,9 +146,13 @@ Output run_line(const std::string& line, const std::string& folder, const Enviro
   int status = 0;
   while (waitpid(shell, &status, 0) < 0 && errno == EINTR) {
   }
-  output.code = !ended              ? kTimedOut
-                : WIFEXITED(status) ? WEXITSTATUS(status)
-                                    : kBySignalBase + WTERMSIG(status);
+  if (!ended) {
+    output.code = kTimedOut;
+  } else if (WIFEXITED(status)) {
+    output.code = WEXITSTATUS(status);
+  } else {
+    output.code = kBySignalBase + WTERMSIG(status);
+  }
   return output;
 }
 
@@ -267,7 +271,10 @@ void LocalCluster::await_reports() const {
 Status LocalCluster::start_node(int node) {
   std::string nodes;
   for (int n = 1; n <= kNodes; ++n) {
-    nodes += (n == 1 ? "" : ",") + std::to_string(n) + "=" + address(kPeers + offset_ + n) +
+    if (n != 1) {
+      nodes += ",";
+    }
+    nodes += std::to_string(n) + "=" + address(kPeers + offset_ + n) +
              ",http=" + address(kHttp + offset_ + n);
   }
   const int log = open(log_of(node).c_str(), O_WRONLY | O_CREAT | O_APPEND | O_CLOEXEC, 0600);
@@ -284,9 +291,10 @@ Status LocalCluster::start_node(int node) {
        .folder = folder_,
        .output = log});
   close(log);
-  return processes_[index_of(node)] > 0
-             ? Status::success()
-             : Status(Code::kUnavailable, "cannot start the process of a node");
+  if (processes_[index_of(node)] <= 0) {
+    return Status(Code::kUnavailable, "cannot start the process of a node");
+  }
+  return Status::success();
 }
 
 Status LocalCluster::await_node(int node) const {
@@ -299,10 +307,12 @@ Status LocalCluster::await_node(int node) const {
   };
   const Result<client::Answer> answer =
       http.call({.target = "/readyz", .idempotent = true, .is_over = is_over});
-  return answer.ok() ? Status::success()
-                     : answer.status().saying("node " + std::to_string(node) +
-                                              " failed to start: " + answer.status().message() +
-                                              "\nThe end of its log:\n" + end_of(log_of(node)));
+  if (!answer.ok()) {
+    return answer.status().saying("node " + std::to_string(node) +
+                                  " failed to start: " + answer.status().message() +
+                                  "\nThe end of its log:\n" + end_of(log_of(node)));
+  }
+  return Status::success();
 }
 
 }  // namespace quorate::cli

@@ -236,7 +236,10 @@ Environment make_environment(const std::string& folder, const std::string& nodes
 std::string join(const std::vector<std::string>& words) {
   std::string text;
   for (const std::string& word : words) {
-    text += (text.empty() ? "" : ",") + word;
+    if (!text.empty()) {
+      text += ",";
+    }
+    text += word;
   }
   return text;
 }
@@ -245,7 +248,11 @@ std::string join(const std::vector<std::string>& words) {
 std::string with_margin(std::string_view command) {
   std::string out;
   for (const char c : command) {
-    out += c == '\n' ? std::string("\n    ") : std::string(1, c);
+    if (c == '\n') {
+      out += "\n    ";
+    } else {
+      out += c;
+    }
   }
   return out;
 }
@@ -380,9 +387,11 @@ class Tour {
   void close() {
     if (!is_own_) {
       const Output output = run_line(std::string(kTourCleanUp), folder_, environment_, kCommandMax);
-      session_.print(output.code == 0 ? "\nThe tour has removed its keys and its queue.\n"
-                                      : "\nThe tour could not remove all of its data:\n" +
-                                            indented(output.text));
+      if (output.code == 0) {
+        session_.print("\nThe tour has removed its keys and its queue.\n");
+      } else {
+        session_.print("\nThe tour could not remove all of its data:\n" + indented(output.text));
+      }
       return;
     }
     session_.print(
@@ -466,7 +475,10 @@ class Tour {
     session_.print(text.empty() ? "" : "\n" + std::string(text) + "\n");
   }
   [[nodiscard]] std::string bold(const std::string& text) const {
-    return session_.io().out_is_terminal ? "\033[1m" + text + "\033[0m" : text;
+    if (session_.io().out_is_terminal) {
+      return "\033[1m" + text + "\033[0m";
+    }
+    return text;
   }
 
   Session& session_;
@@ -486,7 +498,10 @@ Exit tour(Session& session) {
   if (folder.path().empty()) {
     return session.fail(Status(Code::kUnavailable, "cannot make a temporary folder"));
   }
-  return Tour(session, folder.path()).run() ? Exit::kDone : Exit::kRefused;
+  if (Tour(session, folder.path()).run()) {
+    return Exit::kDone;
+  }
+  return Exit::kRefused;
 }
 
 constexpr Flag kFlags[] = {{"--quick", "", "do not wait for Enter"}};

@@ -63,7 +63,9 @@ int kill_marked(const std::string& mark) {
     pid_t process = 0;
     if (read_whole(std::string_view(entry->d_name), process) && process != getpid() &&
         has_mark(entry->d_name, mark)) {
-      killed += kill(process, SIGKILL) == 0 ? 1 : 0;
+      if (kill(process, SIGKILL) == 0) {
+        ++killed;
+      }
     }
   }
   return killed;
@@ -216,6 +218,12 @@ Result<Child> Child::start(const ChildOptions& options) {
   child.mark_ =
       "QUORATE_CHILD_" + std::to_string(getpid()) + "_" + std::to_string(++started) + "=1";
   lines.push_back(child.mark_);
+  int standard_error = STDERR_FILENO;
+  if (options.errors == Errors::kWithOutput) {
+    standard_error = output->write.get();
+  } else if (options.errors == Errors::kSeparate) {
+    standard_error = separate.write.get();
+  }
   const Launch launch = {program.c_str(),
                          pointers_to(options.words),
                          pointers_to(lines),
@@ -224,9 +232,7 @@ Result<Child> Child::start(const ChildOptions& options) {
                          &options.descriptors,
                          input->get(),
                          output->write.get(),
-                         options.errors == Errors::kWithOutput ? output->write.get()
-                         : options.errors == Errors::kSeparate ? separate.write.get()
-                                                               : STDERR_FILENO,
+                         standard_error,
                          errors->write.get(),
                          getpid()};
   child.group_.id = start_process(launch);
@@ -295,7 +301,10 @@ Ending Child::wait() const {
 std::string Child::start_error() {
   int error = 0;
   const bool failed = ::read(errors_.get(), &error, sizeof(error)) == sizeof(error);
-  return failed ? std::strerror(error) : "";
+  if (!failed) {
+    return "";
+  }
+  return std::strerror(error);
 }
 
 namespace {

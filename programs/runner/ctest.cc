@@ -17,11 +17,17 @@ namespace json = boost::json;
 namespace {
 
 Duration seconds_of(const json::value& value) {
-  return value.is_number() ? from_seconds(value.to_number<double>()) : Duration();
+  if (!value.is_number()) {
+    return Duration();
+  }
+  return from_seconds(value.to_number<double>());
 }
 
 int whole_of(const json::value& value) {
-  return value.is_number() ? static_cast<int>(value.to_number<double>()) : 0;
+  if (!value.is_number()) {
+    return 0;
+  }
+  return static_cast<int>(value.to_number<double>());
 }
 
 bool is_true(const json::value& value) { return value.is_bool() && value.get_bool(); }
@@ -30,8 +36,10 @@ std::vector<ResourceGroup> groups_of(const json::value& value) {
   std::vector<ResourceGroup> groups;
   for (const json::value& group : value.is_array() ? value.get_array() : json::array()) {
     groups.emplace_back();
-    const json::value* all =
-        group.is_object() ? group.get_object().if_contains("requirements") : nullptr;
+    const json::value* all = nullptr;
+    if (group.is_object()) {
+      all = group.get_object().if_contains("requirements");
+    }
     for (const json::value& each :
          all != nullptr && all->is_array() ? all->get_array() : json::array()) {
       const json::object& requirement = each.as_object();

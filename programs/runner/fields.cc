@@ -38,23 +38,35 @@ json::object object_from(std::string_view text) {
   options.max_depth = 1'000;
   boost::system::error_code error;
   json::value value = json::parse(without_lone_surrogates(std::string(text)), error, {}, options);
-  return !error && value.is_object() ? std::move(value.get_object()) : json::object();
+  if (!error && value.is_object()) {
+    return std::move(value.get_object());
+  }
+  return json::object();
 }
 
 const json::object& object_of(const json::object& object, std::string_view name) {
   static const json::object kEmpty;
   const json::value* value = object.if_contains(name);
-  return value != nullptr && value->is_object() ? value->get_object() : kEmpty;
+  if (value != nullptr && value->is_object()) {
+    return value->get_object();
+  }
+  return kEmpty;
 }
 
 std::string text_of(const json::object& object, std::string_view name) {
   const json::value* value = object.if_contains(name);
-  return value != nullptr && value->is_string() ? std::string(value->get_string()) : "";
+  if (value == nullptr || !value->is_string()) {
+    return "";
+  }
+  return std::string(value->get_string());
 }
 
 double number_of(const json::object& object, std::string_view name) {
   const json::value* value = object.if_contains(name);
-  return value != nullptr && value->is_number() ? value->to_number<double>() : 0;
+  if (value == nullptr || !value->is_number()) {
+    return 0;
+  }
+  return value->to_number<double>();
 }
 
 bool truth_of(const json::object& object, std::string_view name) {
@@ -65,7 +77,10 @@ bool truth_of(const json::object& object, std::string_view name) {
 const json::array& array_of(const json::object& object, std::string_view name) {
   static const json::array kEmpty;
   const json::value* value = object.if_contains(name);
-  return value != nullptr && value->is_array() ? value->get_array() : kEmpty;
+  if (value != nullptr && value->is_array()) {
+    return value->get_array();
+  }
+  return kEmpty;
 }
 
 std::vector<std::string> texts_of(const json::value& value) {

@@ -48,7 +48,10 @@ Result<std::string> read_text(const std::string& path) {
 
 std::string text_or_nothing(const std::string& path) {
   Result<std::string> text = read_text(path);
-  return text.ok() ? std::move(*text) : "";
+  if (!text.ok()) {
+    return "";
+  }
+  return std::move(*text);
 }
 
 }  // namespace quorate::runner

@@ -31,9 +31,10 @@ Match match(std::span<const std::string> pattern, std::span<const std::string> p
   if (pattern.front() == "**") {
     return std::max(match(pattern.subspan(1), path), match(pattern, path.subspan(1)));
   }
-  return fnmatch(pattern.front().c_str(), path.front().c_str(), 0) == 0
-             ? match(pattern.subspan(1), path.subspan(1))
-             : Match::kNo;
+  if (fnmatch(pattern.front().c_str(), path.front().c_str(), 0) == 0) {
+    return match(pattern.subspan(1), path.subspan(1));
+  }
+  return Match::kNo;
 }
 
 }  // namespace

@@ -62,13 +62,18 @@ void GtestOutput::add(std::string_view bytes) {
 std::string GtestOutput::name_after(std::string_view line, size_t at) const {
   const std::string_view rest = line.substr(at);
   const std::string_view name = rest.substr(0, rest.find_first_of(" ,\r"));
-  return names_.contains(name) ? std::string(name) : "";
+  if (!names_.contains(name)) {
+    return "";
+  }
+  return std::string(name);
 }
 
 void GtestOutput::take_line(std::string_view line) {
   const size_t run = line.find(kRun);
-  const std::string started =
-      run == std::string_view::npos ? "" : name_after(line, run + kRun.size());
+  std::string started;
+  if (run != std::string_view::npos) {
+    started = name_after(line, run + kRun.size());
+  }
   if (!started.empty()) {
     current_ = started;
     text_.clear();

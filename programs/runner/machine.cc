@@ -223,7 +223,9 @@ bool Machine::supervise(Slot& slot, Instant now) const {
   if (!slot.ending) {
     // Check for the exit before reading, so that the read sees everything that the process wrote.
     slot.ending = slot.monitor->child().ending();
-    slot.reads_until = slot.ending ? now + kReadAfterEnd : slot.reads_until;
+    if (slot.ending) {
+      slot.reads_until = now + kReadAfterEnd;
+    }
   }
   const bool may_have_more = slot.monitor->read(now);
   if (!slot.ending && now >= slot.monitor->limit()) {

@@ -54,7 +54,10 @@ class Monitor {
 
   void emit(Event event) const { on_event_(std::move(event)); }
   [[nodiscard]] static Instant limit_from(Instant now, Duration limit) {
-    return limit == Duration() ? Instant::never() : now + limit;
+    if (limit == Duration()) {
+      return Instant::never();
+    }
+    return now + limit;
   }
 
   Child child_;

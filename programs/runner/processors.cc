@@ -12,7 +12,10 @@ namespace quorate::runner {
 
 std::string host_name() {
   std::array<char, 256> name = {};
-  return gethostname(name.data(), name.size() - 1) == 0 ? name.data() : "localhost";
+  if (gethostname(name.data(), name.size() - 1) == 0) {
+    return name.data();
+  }
+  return "localhost";
 }
 
 uint32_t processors() {

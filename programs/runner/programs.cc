@@ -60,9 +60,10 @@ Status read_command(const json::value& value, size_t line, Test& test) {
   for (const json::value& each : value.is_array() ? value.get_array() : json::array()) {
     test.command.words.push_back(each.is_string() ? std::string(each.get_string()) : "");
   }
-  return test.command.words.empty()
-             ? wrong_line(line, "command must be a shell command or an array of arguments")
-             : Status();
+  if (test.command.words.empty()) {
+    return wrong_line(line, "command must be a shell command or an array of arguments");
+  }
+  return Status();
 }
 
 Status read_field(std::string_view name, const json::value& value, size_t line, Test& test) {
@@ -167,8 +168,10 @@ Result<Found> find_gtest(const ProgramOptions& options) {
     // later gets a filter that names exactly its tests.
     std::erase_if(program.words,
                   [](const std::string& word) { return word.starts_with("--gtest_filter"); });
-    const std::string prefix =
-        options.programs.size() > 1 ? std::filesystem::path(path).filename().string() + ": " : "";
+    std::string prefix;
+    if (options.programs.size() > 1) {
+      prefix = std::filesystem::path(path).filename().string() + ": ";
+    }
     for (size_t at = 0; at < cases->size(); ++at) {
       const ListedCase& each = (*cases)[at];
       Test test;
@@ -202,7 +205,9 @@ Result<Found> read_list(std::string_view text, Duration time_limit) {
     } else {
       test.command.words = shell(line);
     }
-    test.name = test.name.empty() ? line.substr(begin) : test.name;
+    if (test.name.empty()) {
+      test.name = line.substr(begin);
+    }
     found.tests.push_back(std::move(test));
   }
   return found;

@@ -124,9 +124,11 @@ std::string stop_path(const std::string& folder) { return folder + "/stop"; }
 
 std::optional<PlainRun> find_plain_run(const std::string& folder) {
   const json::object note = object_from(text_or_nothing(folder + "/plain"));
-  return note.empty() ? std::nullopt
-                      : std::optional(PlainRun{text_of(note, "reason"), text_of(note, "root"),
-                                               "QUORATE_PYTEST_START=" + text_of(note, "start")});
+  if (note.empty()) {
+    return std::nullopt;
+  }
+  return PlainRun{text_of(note, "reason"), text_of(note, "root"),
+                  "QUORATE_PYTEST_START=" + text_of(note, "start")};
 }
 
 // Makes pytest load our plugin, which writes the results to `report_path`. Only the main pytest
@@ -250,7 +252,10 @@ bool PytestMonitor::read_messages(Instant now) {
 void PytestMonitor::take_message(const json::object& message, Instant now) {
   const std::string type = text_of(message, "type");
   const uint32_t process = files_.empty() ? 0 : files_.front().id;
-  const Duration limit = files_.empty() ? Duration() : files_.front().command.time_limit;
+  Duration limit;
+  if (!files_.empty()) {
+    limit = files_.front().command.time_limit;
+  }
   if (type == "files") {
     emit({Event::Type::kFiles, 0, now, {}, texts_of(array_of(message, "files"))});
     for (const json::value& each : array_of(message, "lost")) {

@@ -65,13 +65,20 @@ void take_in(const Record& record, History& history) {
   // A test that did not run has no duration, and must not lower the mean.
   const Duration took = record.report().duration;
   if (took > Duration()) {
-    history.mean =
-        history.mean == Duration() ? took : (history.mean * kOldWeight + took) / (kOldWeight + 1);
+    if (history.mean == Duration()) {
+      history.mean = took;
+    } else {
+      history.mean = (history.mean * kOldWeight + took) / (kOldWeight + 1);
+    }
   }
   history.group = record.report().group;
   ++history.runs;
-  history.failures += record.has_failed() ? 1 : 0;
-  history.flaky += record.is_flaky() ? 1 : 0;
+  if (record.has_failed()) {
+    ++history.failures;
+  }
+  if (record.is_flaky()) {
+    ++history.flaky;
+  }
 }
 
 }  // namespace
@@ -115,7 +122,10 @@ const std::map<std::string, History, std::less<>>& Store::tests_of(std::string_v
 const History* Store::find(std::string_view suite, std::string_view test) const {
   const auto& tests = tests_of(suite);
   const auto found = tests.find(test);
-  return found == tests.end() ? nullptr : &found->second;
+  if (found == tests.end()) {
+    return nullptr;
+  }
+  return &found->second;
 }
 
 std::vector<std::string> Store::suites() const {
@@ -162,7 +172,10 @@ Status Store::write(const std::string& name, std::string_view text) const {
   if (file) {
     fs::rename(part, path, error);
   }
-  return file && !error ? Status() : Status(Code::kUnavailable, "cannot write " + path.string());
+  if (!file || error) {
+    return Status(Code::kUnavailable, "cannot write " + path.string());
+  }
+  return Status();
 }
 
 std::vector<uint32_t> Store::runs() const {

@@ -67,10 +67,14 @@ SuiteMonitor::Files SuiteMonitor::find_reports(const Process& process,
                                                const std::string& report_path) {
   namespace fs = std::filesystem;
   const std::string& pattern = process.command.reports;
-  const std::vector<std::string> paths = pattern == kReportFile ? std::vector{report_path}
-                                         : pattern.empty()
-                                             ? std::vector<std::string>()
-                                             : expand_glob(process.own_folder, pattern);
+  std::vector<std::string> paths;
+  if (pattern == kReportFile) {
+    paths = std::vector{report_path};
+  } else if (pattern.empty()) {
+    paths = std::vector<std::string>();
+  } else {
+    paths = expand_glob(process.own_folder, pattern);
+  }
   Files files;
   for (const std::string& each : paths) {
     const fs::path path =
@@ -141,7 +145,10 @@ Status SuiteMonitor::read_reports() {
       return status.saying(report + " is not valid: " + status.message());
     }
   }
-  return has_any ? Status() : Status(Code::kNotFound, "the command has written no new report");
+  if (!has_any) {
+    return Status(Code::kNotFound, "the command has written no new report");
+  }
+  return Status();
 }
 
 void SuiteMonitor::end(Ending ending, Instant now) {
@@ -150,7 +157,9 @@ void SuiteMonitor::end(Ending ending, Instant now) {
     take_line();
   }
   Status status = read_reports();
-  status = status.ok() ? reader_->finish(now) : status;
+  if (status.ok()) {
+    status = reader_->finish(now);
+  }
   ending.timed_out = timed_out_;
   Event ended = {Event::Type::kEnded, process_.id, now, {}, {}, {}, ending};
   Report& report = ended.report;

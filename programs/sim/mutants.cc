@@ -264,7 +264,9 @@ size_t run_mutants(const std::vector<Plan>& plans, std::string_view only, size_t
     ASSERT(plan != plans.end(), "the mutant table names an unknown plan");
     const Hunt verdict = hunt(plans, *plan, row, jobs);
     ++hunted;
-    survivors += verdict.is_caught ? 0 : 1;
+    if (!verdict.is_caught) {
+      ++survivors;
+    }
     std::printf("%-34s %-14s %6llu %6llu  %s\n", std::string(row.name).c_str(),
                 std::string(row.plan).c_str(), static_cast<unsigned long long>(verdict.seeds),
                 static_cast<unsigned long long>(row.bound),

@@ -118,7 +118,10 @@ const char* name_of(raft::Role role) {
 
 Observer::Observer(Cluster& cluster) : cluster_(cluster), world_(cluster.world()) {
   cluster_.network().set_tap([this](NodeId from, NodeId to, std::string_view frame) {
-    const std::string broken = cluster_.speaks(from) ? promises_.note(from, to, frame) : "";
+    std::string broken;
+    if (cluster_.speaks(from)) {
+      broken = promises_.note(from, to, frame);
+    }
     if (!broken.empty()) {
       breach(from, broken);
     }
@@ -232,8 +235,10 @@ void Observer::check_role(NodeId id, const node::Group& group, Seen& seen) {
 // still serve reads.
 void Observer::check_leases(NodeId id, const node::Group& group) {
   for (const NodeId other : cluster_.ids()) {
-    const node::Group* const peer =
-        other == id || !cluster_.speaks(other) ? nullptr : cluster_.node(other)->group(group.id());
+    const node::Group* peer = nullptr;
+    if (other != id && cluster_.speaks(other)) {
+      peer = cluster_.node(other)->group(group.id());
+    }
     if (peer != nullptr && peer->raft().term() < group.raft().term() &&
         peer->raft().lease_read(cluster_.clock(other).local()).has_value()) {
       report(id, group,
@@ -305,7 +310,9 @@ void Observer::check_commit(NodeId id, const node::Group& group, Seen& seen) {
       known.committed_in = raft.term();
       known.first_seen_at = id;
     }
-    known.hash = known.hash != 0 ? known.hash : hash;
+    if (known.hash == 0) {
+      known.hash = hash;
+    }
   }
   seen.commit = raft.commit();
 }
@@ -365,7 +372,9 @@ std::string Observer::replicas_of(GroupId id) const {
   for (const NodeId peer : cluster_.ids()) {
     const node::Node* const node = cluster_.node(peer);
     const node::Group* const group = node == nullptr ? nullptr : node->group(id);
-    all += group == nullptr ? "" : "; " + group->raft().describe();
+    if (group != nullptr) {
+      all += "; " + group->raft().describe();
+    }
   }
   return all;
 }
@@ -409,13 +418,18 @@ std::string Observer::differences() {
       }
     }
   }
-  return cluster_.plan().placement != 0 ? cluster_.unsettled() : "";
+  if (cluster_.plan().placement == 0) {
+    return "";
+  }
+  return cluster_.unsettled();
 }
 
 uint64_t Observer::committed() const {
   uint64_t sum = 0;
   for (const auto& [group, history] : histories_) {
-    sum += history.entries.empty() ? 0 : history.entries.size() - 1;
+    if (!history.entries.empty()) {
+      sum += history.entries.size() - 1;
+    }
   }
   return sum;
 }

@@ -89,7 +89,10 @@ class Simulation {
       return broken();
     }
     const std::string story = store_.check() + commands_.check();
-    return story.empty() ? registers_.check() : story;
+    if (story.empty()) {
+      return registers_.check();
+    }
+    return story;
   }
 
   void fill(Report& report) const {

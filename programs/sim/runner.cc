@@ -90,7 +90,11 @@ class Worker {
     report.plan = plan_.name;
     report.seed = seed_;
     const bool endless = WIFSIGNALED(status) && WTERMSIG(status) == SIGXCPU;
-    report.failure = endless ? "exceeded its CPU time limit" : "died: " + text_.substr(0, mark);
+    if (endless) {
+      report.failure = "exceeded its CPU time limit";
+    } else {
+      report.failure = "died: " + text_.substr(0, mark);
+    }
     return report;
   }
 

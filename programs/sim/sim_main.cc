@@ -32,11 +32,19 @@ struct Arguments {
 };
 
 bool* switch_of(std::string_view word, Arguments& out) {
-  return word == "--mutants" ? &out.mutants
-         : word == "--list"  ? &out.list
-         : word == "--quiet" ? &out.quiet
-         : word == "--gate"  ? &out.gate
-                             : nullptr;
+  if (word == "--mutants") {
+    return &out.mutants;
+  }
+  if (word == "--list") {
+    return &out.list;
+  }
+  if (word == "--quiet") {
+    return &out.quiet;
+  }
+  if (word == "--gate") {
+    return &out.gate;
+  }
+  return nullptr;
 }
 
 bool parse(const std::vector<std::string_view>& words, Arguments& out) {
@@ -151,7 +159,10 @@ int main_of(const std::vector<std::string_view>& words) {
     return 2;
 #endif
   }
-  return arguments.replay ? replay(*plans, arguments) : many(*plans, arguments);
+  if (arguments.replay) {
+    return replay(*plans, arguments);
+  }
+  return many(*plans, arguments);
 }
 
 }  // namespace

@@ -30,7 +30,9 @@ void Barriers::begin(Checkpoint checkpoint, Fill fill, Clock::time_point since) 
     Status status = fill(checkpoint_);
     // `fill` holds the operators' snapshots. Free their memory before the slow write begins.
     fill = nullptr;
-    status = status.ok() ? store_->complete(checkpoint_) : status;
+    if (status.ok()) {
+      status = store_->complete(checkpoint_);
+    }
     bytes_ = checkpoint_.bytes.size();
     written_ = Clock::now();
     checkpoint_ = {};  // freeing a large state is slow, so do it on this thread

@@ -61,7 +61,10 @@ std::optional<CheckpointName> CheckpointName::parse(std::string_view text) {
     }
     ++count;
     if (word.size() == text.size()) {
-      return count < 2 ? std::nullopt : std::optional(name);
+      if (count < 2) {
+        return std::nullopt;
+      }
+      return name;
     }
     text.remove_prefix(word.size() + 1);
   }
@@ -122,7 +125,9 @@ std::string sum_of(std::string_view bytes) {
 Status write_and_close(int descriptor, const std::string& path, std::string_view begin,
                        std::string_view rest) {
   Status status = write_all(descriptor, path, begin);
-  status = status.ok() ? write_all(descriptor, path, rest) : status;
+  if (status.ok()) {
+    status = write_all(descriptor, path, rest);
+  }
   if (status.ok() && ::fsync(descriptor) != 0) {
     status = failed(path);
   }
@@ -162,7 +167,10 @@ Status write_checkpoint_file(const std::string& path, std::string_view bytes) {
   // Sync the directory too, so that the rename is durable.
   const std::string folder = std::filesystem::path(path).parent_path();
   const int directory = ::open(folder.c_str(), O_RDONLY | O_DIRECTORY | O_CLOEXEC);
-  return directory < 0 ? failed(folder) : write_and_close(directory, folder, {}, {});
+  if (directory < 0) {
+    return failed(folder);
+  }
+  return write_and_close(directory, folder, {}, {});
 }
 
 Result<std::string> read_checkpoint_file(const std::string& path) {

@@ -45,7 +45,9 @@ void Feed::open(std::unique_ptr<Source> source, const kernel::Table& table) {
   table_ = table.name;
   columns_ = table.columns.size();
   for (size_t i = 0; i < columns_; ++i) {
-    time_column_ = table.columns[i].name == table.event_time ? i : time_column_;
+    if (table.columns[i].name == table.event_time) {
+      time_column_ = i;
+    }
     if (table.columns[i].name == table.arrival) {
       arrival_columns_.push_back(i);
     }
@@ -72,24 +74,41 @@ Status Feed::read() {
     is_of_query = !status.ok();
     return status;
   });
-  RETURN_IF_ERROR(is_of_query ? more.status() : error_of(table_, more.status()));
-  work_ += waits ? Clock::duration() : Clock::now() - begin - delivered;
+  if (is_of_query) {
+    RETURN_IF_ERROR(more.status());
+  } else {
+    RETURN_IF_ERROR(error_of(table_, more.status()));
+  }
+  if (!waits) {
+    work_ += Clock::now() - begin - delivered;
+  }
   RETURN_IF_ERROR(push_skipped());
   // Advance the watermark even if no rows have arrived. At the end of input, it becomes kEndOfTime.
   // Until then, it follows the clock if the table uses arrival time, and otherwise the source's
   // slowest partition. An unpartitioned source reports kEndOfTime for that, which is ignored.
-  const Time limit = !*more           ? kernel::kEndOfTime
-                     : goes_by_clock_ ? arrival_time()
-                                      : source_->limit();
+  Time limit = kernel::kEndOfTime;
+  if (*more) {
+    if (goes_by_clock_) {
+      limit = arrival_time();
+    } else {
+      limit = source_->limit();
+    }
+  }
   if (limit <= reached_ || (*more && limit == kernel::kEndOfTime)) {
     return Status::success();
   }
   reached_ = limit;
-  return follows_ ? Status::success() : advance(limit);
+  if (follows_) {
+    return Status::success();
+  }
+  return advance(limit);
 }
 
 Time Feed::arrival_time() const {
-  return goes_by_clock_ && !has_ended() ? std::max(clock_time(), reached_) : clock_time();
+  if (goes_by_clock_ && !has_ended()) {
+    return std::max(clock_time(), reached_);
+  }
+  return clock_time();
 }
 
 Status Feed::receive(Batch& rows) {
@@ -210,8 +229,10 @@ Status Feed::each_position(Reader& reader,
   for (size_t left = reader.count(1); left > 0; --left) {
     RETURN_IF_ERROR(visit(reader.bytes()));
   }
-  return reader.done() ? Status::success()
-                       : Status(Code::kCorrupted, "the state of a source is damaged");
+  if (!reader.done()) {
+    return Status(Code::kCorrupted, "the state of a source is damaged");
+  }
+  return Status::success();
 }
 
 Status Feed::restore(std::string_view bytes) {

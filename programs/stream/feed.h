@@ -77,7 +77,10 @@ class Feed {
   [[nodiscard]] std::chrono::nanoseconds take_work() { return std::exchange(work_, {}); }
   // Returns the number of unparsable lines that were skipped. Safe to call without an open source.
   [[nodiscard]] uint64_t skipped() const {
-    return source_ == nullptr ? skipped_ : source_->skipped();
+    if (source_ == nullptr) {
+      return skipped_;
+    }
+    return source_->skipped();
   }
 
   // ---- For the main job's feed in a parallel job, which has no source of its own

@@ -62,9 +62,11 @@ std::string hint_for(std::string_view error) {
 std::string_view advice_for(const kernel::Node& node) {
   switch (node.kind) {
     case kernel::Node::Kind::kJoin:
-      return node.is_interval ? "Join rows that are closer in time"
-                              : "Join rows that are close in time with BETWEEN, or give the tables "
-                                "the option keep, which limits how long their rows are retained";
+      if (node.is_interval) {
+        return "Join rows that are closer in time";
+      }
+      return "Join rows that are close in time with BETWEEN, or give the tables "
+             "the option keep, which limits how long their rows are retained";
     case kernel::Node::Kind::kSession: return "Use a shorter gap";
     case kernel::Node::Kind::kAggregate:
     case kernel::Node::Kind::kQuery: return "Use shorter windows, or fewer groups";

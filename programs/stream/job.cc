@@ -105,10 +105,14 @@ std::string describe(const kernel::Statement& query) {
     for (const size_t input : node.inputs) {
       text += (input == node.inputs.front() ? "  <- " : ", ") + std::to_string(input);
     }
-    const std::string waits = node.is_updating ? "emits updates and deletions"
-                              : node.kind == kernel::Node::Kind::kOver || node.left_waits
-                                  ? "when the watermark passes a row's event time"
-                                  : waits_for(node);
+    std::string waits;
+    if (node.is_updating) {
+      waits = "emits updates and deletions";
+    } else if (node.kind == kernel::Node::Kind::kOver || node.left_waits) {
+      waits = "when the watermark passes a row's event time";
+    } else {
+      waits = waits_for(node);
+    }
     text += waits.empty() ? "\n" : "  (" + waits + ")\n";
   }
   return text;
@@ -147,8 +151,12 @@ Result<std::unique_ptr<Job>> Job::make(const std::vector<Script>& scripts, Outpu
     size_t position = 0;
     for (kernel::Statement& statement : *statements) {
       Status usable = job->check(statement);
-      usable = usable.ok() ? job->claim(statement) : usable;
-      usable = usable.ok() ? job->prepare(statement) : usable;
+      if (usable.ok()) {
+        usable = job->claim(statement);
+      }
+      if (usable.ok()) {
+        usable = job->prepare(statement);
+      }
       if (!usable.ok()) {
         return usable.saying(
             kernel::show_error(usable.message(), script.name, script.text, position));
@@ -273,9 +281,10 @@ Result<std::unique_ptr<Sink>> Job::make_sink(const kernel::Statement& query, boo
     return std::unique_ptr<Sink>(std::make_unique<NullSink>());
   }
   if (query.target.empty()) {
-    return output_ == Output::kTable
-               ? make_table_sink(*engine_, columns, standard_output())
-               : make_line_sink(*engine_, columns, false, false, {standard_output()});
+    if (output_ == Output::kTable) {
+      return make_table_sink(*engine_, columns, standard_output());
+    }
+    return make_line_sink(*engine_, columns, false, false, {standard_output()});
   }
   const kernel::Table& table = tables_.at(query.target);
   if (is_in_kafka(table)) {
@@ -331,16 +340,26 @@ Status Job::start(bool is_resumed) {
     running_.push_back({&statement, &statement.plan, std::move(*sink), std::move(graph)});
     steps_.add(statement.plan, statement.target, functions_->steps());
   }
-  return parts_ > 1 ? Status::success() : open_feeds();
+  if (parts_ > 1) {
+    return Status::success();
+  }
+  return open_feeds();
 }
 
 Status Job::open_feeds() {
+  const auto source_of = [this](const kernel::Table& table) -> Result<std::unique_ptr<Source>> {
+    if (is_in_cluster(table)) {
+      return cluster_->open_source(*engine_, table);
+    }
+    if (is_in_kafka(table)) {
+      return kafka::open_source(*engine_, table);
+    }
+    return open_source(*engine_, table);
+  };
   size_t number = 0;
   for (auto& [name, feed] : feeds_) {
     const kernel::Table& table = tables_.at(name);
-    auto source = is_in_cluster(table) ? cluster_->open_source(*engine_, table)
-                  : is_in_kafka(table) ? kafka::open_source(*engine_, table)
-                                       : open_source(*engine_, table);
+    auto source = source_of(table);
     RETURN_IF_ERROR(error_of(name, source.status()));
     if (share_ && !(*source)->divide(*share_) && !share_->has(number++)) {
       // This source cannot be split between reader threads, and another thread reads all of it.
@@ -406,7 +425,9 @@ Status Job::run() {
     RETURN_IF_ERROR(newest);
     checkpoint = std::move(*newest);
   }
-  RETURN_IF_ERROR(has_marks() ? check_marks(checkpoint) : Status::success());
+  if (has_marks()) {
+    RETURN_IF_ERROR(check_marks(checkpoint));
+  }
   RETURN_IF_ERROR(start(checkpoint.has_value()));
   if (has_marks() && !barriers_) {  // without checkpoints, the sinks may write at any time
     (void)save_marks();
@@ -431,9 +452,15 @@ Status Job::read_all() {
     if (!next->source().is_ready()) {
       RETURN_IF_ERROR(flush_deferred());
     }
-    RETURN_IF_ERROR(is_done() ? Status::success() : next->read());
+    if (!is_done()) {
+      RETURN_IF_ERROR(next->read());
+    }
     RETURN_IF_ERROR(update(false));
-    RETURN_IF_ERROR(barriers_ ? barrier(false) : flush());
+    if (barriers_) {
+      RETURN_IF_ERROR(barrier(false));
+    } else {
+      RETURN_IF_ERROR(flush());
+    }
   }
 }
 
@@ -468,7 +495,11 @@ Feed* Job::next_feed() {
 }
 
 Status Job::finish() {
-  RETURN_IF_ERROR(barriers_ ? barrier(true) : flush());
+  if (barriers_) {
+    RETURN_IF_ERROR(barrier(true));
+  } else {
+    RETURN_IF_ERROR(flush());
+  }
   for (const Running& one : running_) {
     RETURN_IF_ERROR(one.at_sink(one.sink->finish()));
   }
@@ -866,7 +897,9 @@ Status Job::restore_queries(const Checkpoint& checkpoint, const CheckpointImage&
     if (*found != nullptr) {
       // Do not restore the operators of a stateless query (one with an empty `shape`). Such a query
       // may be edited between runs, so the saved watermarks may belong to different operators.
-      RETURN_IF_ERROR(query.shape.empty() ? Status::success() : (*found)->graph->restore(of_query));
+      if (!query.shape.empty()) {
+        RETURN_IF_ERROR((*found)->graph->restore(of_query));
+      }
       RETURN_IF_ERROR((*found)->sink->resume(query.rows));
       // Rows reach the sink only after their checkpoint, so a crash may have left them unwritten.
       const auto table = tables_.find(std::string(query.target));
@@ -979,7 +1012,9 @@ std::string Job::save_marks() {
 }
 
 Status Job::publish() {
-  RETURN_IF_ERROR(has_marks() ? cluster_->publish_marks() : Status::success());
+  if (has_marks()) {
+    RETURN_IF_ERROR(cluster_->publish_marks());
+  }
   const auto image = CheckpointImage::read(*head_);
   RETURN_IF_ERROR(image);
   for (size_t i = 0; i < running_.size(); ++i) {
@@ -1112,7 +1147,9 @@ Time time_of(const std::vector<PartialResult>& partials, const std::string& tabl
     }
     has_ended = false;
     latest = std::max(latest, found->second.reached);
-    slowest = found->second.is_idle ? slowest : std::min(slowest, found->second.reached);
+    if (!found->second.is_idle) {
+      slowest = std::min(slowest, found->second.reached);
+    }
   }
   return has_ended || slowest != kernel::kEndOfTime ? slowest : latest;
 }
@@ -1133,7 +1170,9 @@ class Job::Copy final : public Part {
       const Feed& known = whole.feeds_.at(name);
       feed.follow();
       for (const std::string& position : known.positions()) {
-        RETURN_IF_ERROR(feed.has_source() ? feed.source().resume(position) : Status::success());
+        if (feed.has_source()) {
+          RETURN_IF_ERROR(feed.source().resume(position));
+        }
       }
       RETURN_IF_ERROR(tell(feed, known.time()));
     }
@@ -1235,7 +1274,9 @@ Status Job::read_in_parts() {
     }
     RETURN_IF_ERROR(catch_up(nullptr));
     RETURN_IF_ERROR(flush_deferred());
-    RETURN_IF_ERROR(barriers_ ? barrier(false) : Status::success());
+    if (barriers_) {
+      RETURN_IF_ERROR(barrier(false));
+    }
     const auto worked = std::chrono::steady_clock::now() - begin;
     std::this_thread::sleep_until(begin + std::max<std::chrono::nanoseconds>(kRound, 2 * worked));
   }

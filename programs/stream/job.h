@@ -85,7 +85,10 @@ class Job {
   [[nodiscard]] Making making() const;
   // Returns the number, size and duration of checkpoints. All are zero if checkpoints are disabled.
   [[nodiscard]] BarrierCosts barrier_costs() const {
-    return barriers_ ? barriers_->costs() : BarrierCosts();
+    if (!barriers_) {
+      return BarrierCosts();
+    }
+    return barriers_->costs();
   }
 
  private:

@@ -24,7 +24,9 @@ Result<std::unique_ptr<Parts>> Parts::start(size_t count, const Make& make) {
   Status status;
   for (std::future<Status>& one : made) {
     const Status result = one.get();
-    status = status.ok() ? result : status;
+    if (status.ok()) {
+      status = result;
+    }
   }
   RETURN_IF_ERROR(status);
   return parts;

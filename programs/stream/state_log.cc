@@ -29,8 +29,10 @@ kernel::Scope StateLog::next() const {
   // would have to repeat the last checkpoint and add the changes, so a full checkpoint is smaller.
   const bool is_repeated = files_.empty();
   const bool is_cheap = is_long() && whole_bytes_ <= kRewrittenBytesMax;
-  return is_repeated || is_cheap || files_.size() >= kFilesMax ? kernel::Scope::kAll
-                                                               : kernel::Scope::kChanges;
+  if (is_repeated || is_cheap || files_.size() >= kFilesMax) {
+    return kernel::Scope::kAll;
+  }
+  return kernel::Scope::kChanges;
 }
 
 std::string StateLog::add(kernel::Scope scope, std::string state, CheckpointName& name) {
@@ -107,8 +109,10 @@ Status StateLog::read_states(std::string_view bytes, std::vector<std::string>& s
   for (uint64_t left = reader.count(1); left > 0; --left) {
     states.emplace_back(reader.bytes());
   }
-  return reader.done() ? Status::success()
-                       : Status(Code::kCorrupted, "the state of a checkpoint is damaged");
+  if (!reader.done()) {
+    return Status(Code::kCorrupted, "the state of a checkpoint is damaged");
+  }
+  return Status::success();
 }
 
 Result<std::vector<std::string>> StateLog::restore(std::string_view bytes,

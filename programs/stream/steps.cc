@@ -77,7 +77,11 @@ void Steps::add(const kernel::Plan& plan, const std::string& target, const Names
     }
   }
   const auto [known, is_new] = results_.emplace(target, steps_.size());
-  query.result = is_new ? add_step(target.empty() ? "output" : target, {}) : known->second;
+  if (is_new) {
+    query.result = add_step(target.empty() ? "output" : target, {});
+  } else {
+    query.result = known->second;
+  }
   steps_[query.result].inputs.push_back(query.steps.back());
   if (plan.is_view) {
     sources_[target] = query.result;
@@ -102,7 +106,9 @@ void Steps::add_query(size_t query, const std::vector<Work>& nodes, const Work& 
     step.keys.add(nodes[node].keys);
     // A step's row count is that of its first operator. Queries that read the same table share that
     // table's step, so take the maximum: a sum would count the same rows twice.
-    step.rows = is_first[node] ? std::max(step.rows, nodes[node].rows) : step.rows;
+    if (is_first[node]) {
+      step.rows = std::max(step.rows, nodes[node].rows);
+    }
   }
   work[result].time += sink.time;
   work[result].rows += sink.rows;

@@ -100,7 +100,10 @@ int run(Job& job) {
   for (const std::string& note : job.notes()) {
     std::cerr << "quorate stream: " << note << "\n";
   }
-  return status.ok() ? 0 : fail(status);
+  if (!status.ok()) {
+    return fail(status);
+  }
+  return 0;
 }
 
 int explain(Job& job) {
@@ -204,8 +207,10 @@ std::string read_options(const std::vector<std::string>& words, Options& options
   }
   const auto bytes = quorate::stream::read_memory_size(memory);
   options.worker.memory_bytes = bytes.value_or(0);
-  return bytes || memory.empty() ? ""
-                                 : "--memory must be a size such as 512MB or 4GB, not " + memory;
+  if (bytes || memory.empty()) {
+    return "";
+  }
+  return "--memory must be a size such as 512MB or 4GB, not " + memory;
 }
 
 int export_state(Options options) {
@@ -214,7 +219,10 @@ int export_state(Options options) {
     options.exported.directory = options.exported.job;
   }
   const quorate::Status status = export_job(options.worker, options.exported);
-  return status.ok() ? 0 : fail(status);
+  if (!status.ok()) {
+    return fail(status);
+  }
+  return 0;
 }
 
 int work(quorate::stream::WorkerOptions options) {
@@ -228,7 +236,10 @@ int work(quorate::stream::WorkerOptions options) {
     return fail(worker.status());
   }
   const quorate::Status status = (*worker)->run();
-  return status.ok() ? 0 : fail(status);
+  if (!status.ok()) {
+    return fail(status);
+  }
+  return 0;
 }
 
 struct Command {
@@ -265,12 +276,15 @@ int start(const Command& command, const Options& options) {
   const quorate::stream::Allowance allowance{
       .python = options.worker.python.empty() ? "python3" : options.worker.python,
       .memory_bytes = options.worker.memory_bytes};
-  const auto job = Job::make(scripts,
-                             command.name == "bench"      ? Job::Output::kNowhere
-                             : command.name == "validate" ? Job::Output::kValidated
-                             : terminal                   ? Job::Output::kTable
-                                                          : Job::Output::kLines,
-                             tables.get(), nullptr, allowance);
+  Job::Output output = Job::Output::kLines;
+  if (command.name == "bench") {
+    output = Job::Output::kNowhere;
+  } else if (command.name == "validate") {
+    output = Job::Output::kValidated;
+  } else if (terminal) {
+    output = Job::Output::kTable;
+  }
+  const auto job = Job::make(scripts, output, tables.get(), nullptr, allowance);
   if (!job.ok()) {
     return fail(job.status());
   }
@@ -306,7 +320,10 @@ int check_scripts(const std::vector<std::string>& words, bool is_for_flink) {
   }
   if (std::cin && is_for_flink) {
     const quorate::Status status = quorate::stream::flink::translate(scripts, "").status();
-    return status.ok() ? 0 : fail(status);
+    if (!status.ok()) {
+      return fail(status);
+    }
+    return 0;
   }
   auto engine = quorate::stream::kernel::Engine::open();
   if (!std::cin || !engine.ok()) {
@@ -342,8 +359,10 @@ int main(int count, char** words) {
   if (const char* const authority = std::getenv("QUORATE_TLS_AUTHORITY"); authority != nullptr) {
     options.worker.tls_authority = authority;
   }
-  const std::string error =
-      arguments.empty() ? "" : read_options({arguments.begin() + 1, arguments.end()}, options);
+  std::string error;
+  if (!arguments.empty()) {
+    error = read_options({arguments.begin() + 1, arguments.end()}, options);
+  }
   if (!error.empty()) {
     std::cerr << "quorate stream: " << error << "\n";
     return kUsage;
@@ -352,8 +371,13 @@ int main(int count, char** words) {
   const bool is_export =
       !arguments.empty() && arguments[0] == "export" && options.scripts.size() == 1;
   if (is_worker || is_export) {
-    options.worker.nodes = options.worker.nodes.empty() ? "127.0.0.1:7001" : options.worker.nodes;
-    return is_worker ? work(options.worker) : export_state(options);
+    if (options.worker.nodes.empty()) {
+      options.worker.nodes = "127.0.0.1:7001";
+    }
+    if (is_worker) {
+      return work(options.worker);
+    }
+    return export_state(options);
   }
   for (const Command& command : kCommands) {
     if (!options.scripts.empty() && arguments[0] == command.name) {

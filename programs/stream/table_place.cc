@@ -10,7 +10,10 @@ namespace quorate::stream {
 std::string place_of(const kernel::Table& table) {
   const std::string connector = option(table, "connector");
   if (connector != "file") {
-    return connector == "stdin" ? std::string(kStandardInput) : "";
+    if (connector != "stdin") {
+      return "";
+    }
+    return std::string(kStandardInput);
   }
   std::error_code ignored;
   auto path = std::filesystem::weakly_canonical(
@@ -22,7 +25,10 @@ std::string place_of(const kernel::Table& table) {
   }
   const bool is_device =
       std::filesystem::exists(path, ignored) && !std::filesystem::is_regular_file(path, ignored);
-  return is_device ? "" : path.string();
+  if (is_device) {
+    return "";
+  }
+  return path.string();
 }
 
 }  // namespace quorate::stream

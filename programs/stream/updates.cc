@@ -42,7 +42,9 @@ std::optional<size_t> column_before_maps(const kernel::Plan& plan, size_t column
   std::optional<size_t> found = column;
   for (node = plan.nodes.back().inputs[0]; plan.nodes[node].kind == kernel::Node::Kind::kMap;
        node = plan.nodes[node].inputs[0]) {
-    found = found ? plan.nodes[node].map->handed_on(*found) : std::nullopt;
+    if (found) {
+      found = plan.nodes[node].map->handed_on(*found);
+    }
   }
   return found;
 }
@@ -66,8 +68,10 @@ Pace find_pace(kernel::Plan& plan, size_t number, const FindView& view, bool& ha
   switch (node.kind) {
     case kSource: {
       kernel::Plan* const before = view(node.table);
-      return before == nullptr ? Pace::kEvents
-                               : find_pace(*before, before->nodes.size() - 1, view, has_union);
+      if (before == nullptr) {
+        return Pace::kEvents;
+      }
+      return find_pace(*before, before->nodes.size() - 1, view, has_union);
     }
     case kLookup: node.is_ordered = node.in_order != nullptr; [[fallthrough]];
     case kMap:
@@ -76,16 +80,23 @@ Pace find_pace(kernel::Plan& plan, size_t number, const FindView& view, bool& ha
     case kSession: node.is_ordered = true; return Pace::kSessions;
     case kAggregate:
     case kQuery:
-      return node.windows[0].is_whole     ? find_pace(plan, node.inputs[0], view, has_union)
-             : node.windows[0].is_timed() ? Pace::kWindows
-                                          : Pace::kEnd;
+      if (node.windows[0].is_whole) {
+        return find_pace(plan, node.inputs[0], view, has_union);
+      }
+      if (node.windows[0].is_timed()) {
+        return Pace::kWindows;
+      }
+      return Pace::kEnd;
     case kUnion: {
       has_union = true;
       std::set<Pace> paces;
       for (const size_t input : node.inputs) {
         paces.insert(find_pace(plan, input, view, has_union));
       }
-      return paces.size() > 1 || paces.contains(Pace::kSessions) ? Pace::kMixed : *paces.begin();
+      if (paces.size() > 1 || paces.contains(Pace::kSessions)) {
+        return Pace::kMixed;
+      }
+      return *paces.begin();
     }
     default: return Pace::kEvents;
   }
@@ -104,9 +115,10 @@ Status prepare_updates(kernel::Engine& engine, const kernel::Table& target, kern
   }
   const std::string key = key_expression(target);
   if (key.empty()) {
-    return option(target, "value").empty()
-               ? Status::success()
-               : fail("this query emits updates, so a table with the option 'value' needs a key");
+    if (!option(target, "value").empty()) {
+      return fail("this query emits updates, so a table with the option 'value' needs a key");
+    }
+    return Status::success();
   }
   size_t node = 0;
   const std::vector<size_t> columns = key_columns(target);

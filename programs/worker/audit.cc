@@ -24,7 +24,10 @@ constexpr size_t kListedMax = 20;
 // number is 0. Real tasks are numbered from 1, so that result matches none of them.
 verbs::Attempt parse_attempt(std::string_view text) {
   const Result<verbs::Attempt> attempt = verbs::Attempt::parse(text);
-  return attempt.ok() ? *attempt : verbs::Attempt();
+  if (!attempt.ok()) {
+    return verbs::Attempt();
+  }
+  return *attempt;
 }
 
 // Checks that each result in the client's report comes from the attempt that the cluster accepted.
@@ -145,7 +148,10 @@ Result<TestExit> show_output(const runner::Store& store, const TestOptions& opti
 }
 
 Result<TestExit> show_audit(const runner::Store& store, const TestOptions& options) {
-  const std::string given = options.words.empty() ? "" : options.words.front();
+  std::string given;
+  if (!options.words.empty()) {
+    given = options.words.front();
+  }
   uint32_t number = 0;
   // The user gives either a number, which refers to this machine's history of test runs, or the
   // name that a run has in the cluster.

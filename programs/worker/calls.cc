@@ -30,26 +30,36 @@ Verdict verdict_of(runner::Outcome outcome) {
   return static_cast<Verdict>(static_cast<uint8_t>(outcome) + 1);
 }
 std::optional<runner::Outcome> outcome_of(Verdict verdict) {
-  return verdict == Verdict::kNone || verdict > Verdict::kLost
-             ? std::nullopt
-             : std::optional(static_cast<runner::Outcome>(static_cast<uint8_t>(verdict) - 1));
+  if (verdict == Verdict::kNone || verdict > Verdict::kLost) {
+    return std::nullopt;
+  }
+  return static_cast<runner::Outcome>(static_cast<uint8_t>(verdict) - 1);
 }
 
 // Rounds a very short duration up to 1 ms. The API uses whole milliseconds, and would interpret
 // zero as "unknown".
 Duration at_least_a_milli(Duration duration) {
-  return duration == Duration() ? duration : std::max(duration, Duration::millis(1));
+  if (duration == Duration()) {
+    return duration;
+  }
+  return std::max(duration, Duration::millis(1));
 }
 
 std::optional<Duration> unless_zero(Duration duration) {
-  return duration == Duration() ? std::nullopt : std::optional(duration);
+  if (duration == Duration()) {
+    return std::nullopt;
+  }
+  return duration;
 }
 
 // Parses an attempt ID. An invalid ID, as from a corrupt line of the worker's journal, yields the
 // attempt 0-0-0. That is harmless, because the cluster has no such attempt.
 verbs::Attempt attempt_named(const std::string& word) {
   const Result<verbs::Attempt> attempt = verbs::Attempt::parse(word);
-  return attempt.ok() ? *attempt : verbs::Attempt();
+  if (!attempt.ok()) {
+    return verbs::Attempt();
+  }
+  return *attempt;
 }
 
 std::vector<verbs::Attempt> attempts_named(const std::vector<std::string>& words) {
@@ -59,7 +69,10 @@ std::vector<verbs::Attempt> attempts_named(const std::vector<std::string>& words
 }
 
 std::string word_of(const verbs::Attempt& attempt) {
-  return attempt == verbs::Attempt() ? "" : text_of(attempt);
+  if (attempt == verbs::Attempt()) {
+    return "";
+  }
+  return text_of(attempt);
 }
 
 std::vector<verbs::Slots> declared_slots(const Slots& slots) {
@@ -153,9 +166,13 @@ TaskUpdate update_of(const verbs::TaskView& task) {
   TaskUpdate update;
   update.task = task.task.value();
   update.name = task.name;
-  update.state = task.state == verbs::TaskState::kRunning ? TaskUpdate::State::kRunning
-                 : task.state == verbs::TaskState::kEnded ? TaskUpdate::State::kEnded
-                                                          : TaskUpdate::State::kWaiting;
+  if (task.state == verbs::TaskState::kRunning) {
+    update.state = TaskUpdate::State::kRunning;
+  } else if (task.state == verbs::TaskState::kEnded) {
+    update.state = TaskUpdate::State::kEnded;
+  } else {
+    update.state = TaskUpdate::State::kWaiting;
+  }
   update.worker = task.worker;
   update.attempt = word_of(task.result.attempt);
   update.is_flaky = task.flaky;

@@ -46,7 +46,9 @@ Result<std::string> read_given_input() {
       return Status(Code::kInvalidArgument,
                     std::string("cannot read standard input: ") + std::strerror(errno));
     }
-    size += count > 0 ? static_cast<size_t>(count) : 0;
+    if (count > 0) {
+      size += static_cast<size_t>(count);
+    }
   }
   return Status(
       Code::kInvalidArgument,
@@ -65,9 +67,10 @@ bool has_unread_input() {
     return false;
   }
   int waiting = 0;
-  return S_ISREG(own.st_mode)
-             ? own.st_size > lseek(STDIN_FILENO, 0, SEEK_CUR)
-             : S_ISFIFO(own.st_mode) && ioctl(STDIN_FILENO, FIONREAD, &waiting) == 0 && waiting > 0;
+  if (S_ISREG(own.st_mode)) {
+    return own.st_size > lseek(STDIN_FILENO, 0, SEEK_CUR);
+  }
+  return S_ISFIFO(own.st_mode) && ioctl(STDIN_FILENO, FIONREAD, &waiting) == 0 && waiting > 0;
 }
 
 namespace {
@@ -300,18 +303,21 @@ class Conversation {
   // Returns how much of the --wait timeout remains. Without --wait, or once a worker has started
   // the command, there is no timeout, and the function returns a large constant.
   [[nodiscard]] Duration left() const {
-    return remote_.wait && newest_.attempt.empty()
-               ? std::max(Duration(), began_ + *remote_.wait - Machine::now())
-               : kClusterAbsenceMax;
+    if (remote_.wait && newest_.attempt.empty()) {
+      return std::max(Duration(), began_ + *remote_.wait - Machine::now());
+    }
+    return kClusterAbsenceMax;
   }
 
   void say_what_is_missing() {
     const Result<std::vector<runner::WorkerState>> workers = calls_.workers(remote_.run.pool);
     const std::string pool = "the pool " + remote_.run.pool;
-    say(workers.ok() && workers->empty()
-            ? "waiting: " + pool + " has no worker; 'quorate worker' starts one"
-            : "waiting for a worker in " + pool +
-                  " with enough free resources; see 'quorate workers ls'");
+    if (workers.ok() && workers->empty()) {
+      say("waiting: " + pool + " has no worker; 'quorate worker' starts one");
+    } else {
+      say("waiting for a worker in " + pool +
+          " with enough free resources; see 'quorate workers ls'");
+    }
   }
 
   [[nodiscard]] bool can_read() const {
@@ -362,14 +368,19 @@ class Conversation {
       print_rest();
     }
     if (!newest_.report) {
-      return watcher_.signal() != 0 ? kBySignal + watcher_.signal()
-                                    : fail("the command was cancelled");
+      if (watcher_.signal() == 0) {
+        return fail("the command was cancelled");
+      }
+      return kBySignal + watcher_.signal();
     }
     if (has_unread_input()) {
       say("standard input was not forwarded to the command; use --stdin to forward it");
     }
     const runner::Report& report = *newest_.report;
-    const std::string where = newest_.worker.empty() ? "" : " (on " + newest_.worker + ")";
+    std::string where;
+    if (!newest_.worker.empty()) {
+      where = " (on " + newest_.worker + ")";
+    }
     switch (report.outcome) {
       case runner::Outcome::kTimedOut: say(report.message + where); return kTimedOut;
       case runner::Outcome::kLost: return fail(report.message + where);
@@ -380,7 +391,10 @@ class Conversation {
       if (has_failed) {
         say(report.message + where);
       }
-      return has_failed && report.code == 0 ? kNotRun : static_cast<int>(report.code);
+      if (has_failed && report.code == 0) {
+        return kNotRun;
+      }
+      return static_cast<int>(report.code);
     }
     return static_cast<int>(report.code);
   }

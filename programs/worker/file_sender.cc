@@ -280,7 +280,10 @@ Status FileSender::send_contents(const KeyedStream& worker, const Files& files,
       }
     }
   }
-  return message.size() > kContents.size() ? worker.ask(message).status() : Status::success();
+  if (message.size() > kContents.size()) {
+    return worker.ask(message).status();
+  }
+  return Status::success();
 }
 
 }  // namespace quorate::tasks

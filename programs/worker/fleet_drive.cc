@@ -117,8 +117,10 @@ std::string fetch_text(const std::string& address, const std::string& run, const
       tasks::KeyedStream::connect(address, run, key, kForText);
   const Result<std::string> said =
       worker.ok() ? worker->ask("text " + std::string(name)) : Result<std::string>(worker.status());
-  return said.ok() && said->starts_with(tasks::kPieceMark) ? said->substr(tasks::kPieceMark.size())
-                                                           : "";
+  if (said.ok() && said->starts_with(tasks::kPieceMark)) {
+    return said->substr(tasks::kPieceMark.size());
+  }
+  return "";
 }
 
 }  // namespace
@@ -225,10 +227,10 @@ void RunFollower::complete(tasks::Calls& calls, TaskUpdate& update, const std::s
   if (has_many_results) {
     // The cluster limits the size of a result. If the worker had to shorten the list of test
     // results for that reason, fetch the complete list directly from the worker.
-    const std::string whole =
-        tasks::is_partial(update.report->output)
-            ? fetch_text(address, tasks::run_of(update.attempt), key_, update.attempt)
-            : "";
+    std::string whole;
+    if (tasks::is_partial(update.report->output)) {
+      whole = fetch_text(address, tasks::run_of(update.attempt), key_, update.attempt);
+    }
     update.records = tasks::unpack_records(whole.empty() ? update.report->output : whole);
     update.has_records = !update.records.empty() || update.report->output.empty();
   }
@@ -248,14 +250,16 @@ void RunFollower::poll_workers(tasks::Calls& calls) {
     const auto worker = std::find_if(workers->begin(), workers->end(), [&line](const auto& each) {
       return line.starts_with(each.name + ": ");
     });
-    left += worker == workers->end() ? 0 : 1;
+    if (worker != workers->end()) {
+      ++left;
+    }
     if (unfit_.insert(line).second) {
       text += "Excluding worker " + runner::plain_text(line) + "\n";
-      const std::string output =
-          worker == workers->end()
-              ? ""
-              : fetch_text(worker->address, std::to_string(run->number.value()), key_,
-                           tasks::kDefectText);
+      std::string output;
+      if (worker != workers->end()) {
+        output = fetch_text(worker->address, std::to_string(run->number.value()), key_,
+                            tasks::kDefectText);
+      }
       for (const std::string& each : runner::lines_of(output)) {
         text += "    " + runner::plain_text(each) + "\n";
       }
@@ -437,7 +441,9 @@ class FleetDrive {
     parts.setup_folder = project.setup.folder;
     parts.ignored = project.ignored;
     if (const runner::Adapter* const adapter = runner::find_adapter(test.tool)) {
-      parts.test_files = options_.found != nullptr ? options_.found->files : parts.test_files;
+      if (options_.found != nullptr) {
+        parts.test_files = options_.found->files;
+      }
       parts.test_paths = adapter->test_paths;
     }
     return tasks::list_project(parts);
@@ -615,9 +621,10 @@ class FleetDrive {
         return;
       }
       end_sessions();
-      const std::vector<std::string> tests = exit_of(tracker_) == TestExit::kPassed
-                                                 ? controller_->find_unconfirmed(tracker_.ledger())
-                                                 : std::vector<std::string>();
+      std::vector<std::string> tests;
+      if (exit_of(tracker_) == TestExit::kPassed) {
+        tests = controller_->find_unconfirmed(tracker_.ledger());
+      }
       if (!tests.empty() && repetitions == runner::kRepetitionsMax) {
         tracker_.add_result(std::string(runner::kPytestSession),
                             runner::loss_of_session(tests.size()));

@@ -20,7 +20,10 @@ using runner::TestId;
 constexpr size_t kNameBytesMax = 255;
 
 std::string short_name(const std::string& name) {
-  return name.size() <= kNameBytesMax ? name : name.substr(name.size() - kNameBytesMax);
+  if (name.size() <= kNameBytesMax) {
+    return name;
+  }
+  return name.substr(name.size() - kNameBytesMax);
 }
 
 // Groups the tests that share fixtures, directly or transitively. Each group becomes one task.
@@ -149,7 +152,10 @@ class Planner {
 
   // Without a resource file, RESOURCE_GROUPS is ignored, as in CTest.
   [[nodiscard]] std::vector<runner::ResourceGroup> resources_of(const Test& test) const {
-    return found_.resources.known() ? test.groups : std::vector<runner::ResourceGroup>();
+    if (found_.resources.known()) {
+      return test.groups;
+    }
+    return {};
   }
 
   [[nodiscard]] FleetTask suite(const Test& test) const {

@@ -126,8 +126,13 @@ Result<std::vector<runner::Descriptor>> make_view(const std::vector<Place>& plac
       error = errno;
     }
     for (size_t at = 0; at < places.size() && error == 0; ++at) {
-      error =
-          cover(places[at], scratch + "." + std::to_string(at)) ? 0 : (errno == 0 ? EIO : errno);
+      if (cover(places[at], scratch + "." + std::to_string(at))) {
+        error = 0;
+      } else if (errno == 0) {
+        error = EIO;
+      } else {
+        error = errno;
+      }
     }
     (void)!write(result->write.get(), &error, sizeof(error));
     char byte = 0;
@@ -153,8 +158,10 @@ Result<std::vector<runner::Descriptor>> make_view(const std::vector<Place>& plac
   }
   lifeline->write.close();
   waitpid(process, nullptr, 0);
-  return error == 0 ? Result<std::vector<runner::Descriptor>>(std::move(namespaces))
-                    : Result<std::vector<runner::Descriptor>>(not_shown(error));
+  if (error != 0) {
+    return not_shown(error);
+  }
+  return namespaces;
 }
 
 std::string own_path(const std::vector<Place>& places, const std::string& path) {
@@ -195,12 +202,15 @@ constexpr size_t kVerifiedMax = 100'000;
 // Returns false and sets errno if the bytes were not written.
 bool write_at(const std::string& path, uint64_t offset, std::string_view bytes) {
   const runner::Descriptor file(::open(path.c_str(), O_CREAT | O_WRONLY | O_CLOEXEC, kContentMode));
-  const ssize_t count =
-      !file.is_open() ? -1
-                      : pwrite(file.get(), bytes.data(), bytes.size(), static_cast<off_t>(offset));
+  ssize_t count = -1;
+  if (file.is_open()) {
+    count = pwrite(file.get(), bytes.data(), bytes.size(), static_cast<off_t>(offset));
+  }
   // A short write does not set errno, so report it as a full disk. After a complete write, the
   // caller ignores errno.
-  errno = count < 0 ? errno : ENOSPC;
+  if (count >= 0) {
+    errno = ENOSPC;
+  }
   return count == static_cast<ssize_t>(bytes.size());
 }
 
@@ -259,7 +269,9 @@ void Inputs::forget_unused(const std::set<std::string>& busy) {
   const std::lock_guard lock(mutex_);
   const Instant now = Machine::now();
   for (auto at = runs_.begin(); at != runs_.end();) {
-    at->second.used_at = busy.contains(at->first) ? now : at->second.used_at;
+    if (busy.contains(at->first)) {
+      at->second.used_at = now;
+    }
     if (now - at->second.used_at < kUnusedTimeMax) {
       ++at;
       continue;
@@ -273,7 +285,10 @@ void Inputs::forget_unused(const std::set<std::string>& busy) {
 std::string Inputs::key_of(const std::string& run) const {
   const std::lock_guard lock(mutex_);
   const auto found = runs_.find(run);
-  return found == runs_.end() ? "" : found->second.key;
+  if (found == runs_.end()) {
+    return "";
+  }
+  return found->second.key;
 }
 
 // Returns true if the cache has an intact file with this digest. Cached files are not fsynced, so a
@@ -334,7 +349,10 @@ Result<tasks::Bundle> Inputs::find_made(const std::string& run, const std::strin
 std::string Inputs::read(const std::string& run, const std::string& path, uint64_t offset) const {
   std::unique_lock lock(mutex_);
   const auto found = runs_.find(run);
-  const std::string own = found == runs_.end() ? "" : own_path(found->second.places, path);
+  std::string own;
+  if (found != runs_.end()) {
+    own = own_path(found->second.places, path);
+  }
   lock.unlock();
   if (!own.starts_with(tree_of(run) + "/")) {
     return "";
@@ -496,7 +514,11 @@ void Inputs::set_view(const std::string& name, Result<std::vector<runner::Descri
   if (run != runs_.end()) {
     run->second.state = view.ok() ? State::kReady : State::kFailed;
     run->second.error = view.status().message();
-    run->second.namespaces = view.ok() ? std::move(*view) : std::vector<runner::Descriptor>();
+    if (view.ok()) {
+      run->second.namespaces = std::move(*view);
+    } else {
+      run->second.namespaces = std::vector<runner::Descriptor>();
+    }
   }
 }
 
@@ -524,8 +546,10 @@ Status Inputs::copy_files(const std::string& name, const tasks::Bundle& bundle) 
   for (auto link = links.begin(); link != links.end() && !error; ++link) {
     fs::create_symlink(link->first, link->second, error);
   }
-  return error ? Status(Code::kUnavailable, "cannot copy the files of the run: " + error.message())
-               : Status::success();
+  if (error) {
+    return Status(Code::kUnavailable, "cannot copy the files of the run: " + error.message());
+  }
+  return Status::success();
 }
 
 }  // namespace quorate::worker

@@ -113,7 +113,10 @@ void Job::handle(const runner::Event& event) {
 }
 
 std::vector<uint32_t> Job::take_released() {
-  return run_ ? run_->take_released() : std::vector<uint32_t>();
+  if (!run_) {
+    return {};
+  }
+  return run_->take_released();
 }
 
 void Job::interrupt() {
@@ -136,7 +139,9 @@ std::vector<std::string> Job::give_up() {
 
 void Job::refuse(const std::string& why) {
   for (Task& task : tasks_) {
-    task.error = task.error.empty() ? why : task.error;
+    if (task.error.empty()) {
+      task.error = why;
+    }
   }
   if (run_) {
     run_->stop();
@@ -186,7 +191,10 @@ runner::Command Job::command_of(const Task& task) const {
   if (command.adapter.empty()) {
     command.time_limit = task.lease.time_limit;
   }
-  return command.words.empty() ? command : complete(std::move(command));
+  if (command.words.empty()) {
+    return command;
+  }
+  return complete(std::move(command));
 }
 
 void Job::add_all() {
@@ -269,7 +277,9 @@ const std::vector<runner::ResourceGroup>& Job::resources() const {
 }
 
 std::vector<TaskResult> Job::take_results(Instant now, uint64_t output_size) {
-  began_ = began_ == Instant() ? now : began_;
+  if (began_ == Instant()) {
+    began_ = now;
+  }
   std::vector<TaskResult> results;
   for (Task& task : tasks_) {
     std::optional<TaskResult> result = task.is_reported ? std::nullopt : result_of(task, now);
@@ -290,7 +300,10 @@ const Record* Job::record_of(const Task& task) const {
   const auto found = std::find_if(records.begin(), records.end(), [&task](const Record& record) {
     return record.name == task.payload.test;
   });
-  return found == records.end() ? nullptr : &*found;
+  if (found == records.end()) {
+    return nullptr;
+  }
+  return &*found;
 }
 
 std::optional<TaskResult> Job::result_of(const Task& task, Instant now) const {
@@ -304,7 +317,10 @@ std::optional<TaskResult> Job::result_of(const Task& task, Instant now) const {
     return single_result(task, report_ ? *report_ : runner::failure("the command was not started"));
   }
   if (task.payload.has_many_results()) {
-    return is_over() ? std::optional(whole_result(task, now)) : std::nullopt;
+    if (!is_over()) {
+      return std::nullopt;
+    }
+    return whole_result(task, now);
   }
   const Record* const record = record_of(task);
   if (record != nullptr && record->is_done) {

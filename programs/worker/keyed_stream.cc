@@ -221,8 +221,10 @@ Status KeyedStream::read(char* bytes, size_t size) const {
     errno = 0;
     const int count = SSL_read(tls_.get(), bytes, static_cast<int>(size));
     if (count <= 0) {
-      return errno == EAGAIN ? Status(Code::kTimeout, "timed out waiting for the peer")
-                             : Status(Code::kUnavailable, "the connection was lost");
+      if (errno == EAGAIN) {
+        return Status(Code::kTimeout, "timed out waiting for the peer");
+      }
+      return Status(Code::kUnavailable, "the connection was lost");
     }
     bytes += count;
     size -= static_cast<size_t>(count);

@@ -118,14 +118,18 @@ void Journal::finish(const std::vector<std::string>& attempts) {
   append(lines);
   if (size_ > kSizeMax) {
     // If compaction fails (disk full), keep appending and try again after another kSizeMax bytes.
-    size_ = rewrite().ok() ? size_ : 0;
+    if (!rewrite().ok()) {
+      size_ = 0;
+    }
   }
 }
 
 // Write errors are ignored. At worst, a crash loses an unreported result, and its task runs again.
 void Journal::append(const std::string& lines) {
   const ssize_t count = ::write(file_.get(), lines.data(), lines.size());
-  size_ += count > 0 ? static_cast<uint64_t>(count) : 0;
+  if (count > 0) {
+    size_ += static_cast<uint64_t>(count);
+  }
 }
 
 Status Journal::rewrite() {
@@ -391,7 +395,9 @@ void Link::take_all() {
       if (ends_ || drains_) {
         break;
       }
-      last = instance_ == instance ? last : std::nullopt;
+      if (instance_ != instance) {
+        last = std::nullopt;
+      }
       instance = instance_;
     }
     Result<tasks::Taken> taken =
@@ -411,7 +417,11 @@ void Link::take_all() {
     (void)handle_trouble(calls, instance, Status());
     // After a long poll that returned no tasks, clear `last` to resynchronize: the next iteration
     // then tells the cluster again which attempts this worker holds.
-    last = last && taken->leases.empty() ? std::nullopt : std::optional(taken->last);
+    if (last && taken->leases.empty()) {
+      last = std::nullopt;
+    } else {
+      last = taken->last;
+    }
     accept(std::move(*taken));
   }
   take_no_more(++number);
@@ -484,7 +494,9 @@ void Link::beat_all() {
     const Result<tasks::verbs::Beaten> beaten = calls.beat(offer_, instance, held);
     (void)handle_trouble(calls, instance, beaten.ok() ? Status() : beaten.status());
     lock.lock();
-    heard_at_ = beaten.ok() ? runner::Machine::now() : heard_at_;
+    if (beaten.ok()) {
+      heard_at_ = runner::Machine::now();
+    }
     if (beaten.ok()) {
       take_orders(*beaten, held);
     }

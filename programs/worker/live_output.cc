@@ -29,7 +29,9 @@ std::string_view find_cut(std::string_view kept, uint64_t size) {
       if (kept.size() - line.size() + missing == size) {
         return line;
       }
-      first = first.empty() ? line : first;
+      if (first.empty()) {
+        first = line;
+      }
     }
   }
   return first;
@@ -38,7 +40,10 @@ std::string_view find_cut(std::string_view kept, uint64_t size) {
 }  // namespace
 
 Rest rest_of_output(std::string_view kept, uint64_t size, uint64_t from) {
-  const std::string_view cut = kept.size() == size ? std::string_view() : find_cut(kept, size);
+  std::string_view cut;
+  if (kept.size() != size) {
+    cut = find_cut(kept, size);
+  }
   if (cut.empty()) {
     return {std::string(kept.substr(std::min<uint64_t>(from, kept.size())))};
   }
@@ -90,14 +95,20 @@ LiveOutput::Read LiveOutput::read(const std::string& address, const std::string&
   // kNotFound means that the worker is up but does not know the run's key. It forgets the key when
   // it removes the run's output.
   if (!worker.ok()) {
-    return worker.status().code() == Code::kNotFound ? Read::kNotThere : Read::kUnreachable;
+    if (worker.status().code() == Code::kNotFound) {
+      return Read::kNotThere;
+    }
+    return Read::kUnreachable;
   }
   if (!worker->send("output " + attempt + " " + std::to_string(position_))) {
     return Read::kSilent;
   }
   const Result<std::string> answer = worker->receive();
   if (!answer.ok() || *answer != "ok") {
-    return answer.ok() ? Read::kNotThere : Read::kSilent;
+    if (!answer.ok()) {
+      return Read::kSilent;
+    }
+    return Read::kNotThere;
   }
   while (true) {
     const Result<std::string> piece = worker->receive();

@@ -131,21 +131,27 @@ Status apply(std::string_view flag, const std::string& value, TestOptions& optio
   }
   if (flag == "--collect") {
     options.collect.push_back(value);
-    return runner::is_inner_glob(value) && value.find('\n') == std::string::npos
-               ? Status()
-               : wrong(flag, "a pattern for files below the current folder");
+    if (!runner::is_inner_glob(value) || value.find('\n') != std::string::npos) {
+      return wrong(flag, "a pattern for files below the current folder");
+    }
+    return Status();
   }
   if (flag == "--slots") {
     options.has_slots = value != "auto";
     // Accept "auto", as in pytest-xdist's "-n auto". It keeps the default of one test per CPU.
-    return value == "auto" ? Status() : read_count(flag, value, kSlotsMax, options.slots);
+    if (value == "auto") {
+      return Status();
+    }
+    return read_count(flag, value, kSlotsMax, options.slots);
   }
   if (flag == "--retries") {
     return read_count(flag, value, kRetriesMax, options.retries);
   }
   if (flag == "--fail-fast") {
     uint32_t count = 1;
-    RETURN_IF_ERROR(value.empty() ? Status() : read_count(flag, value, UINT32_MAX, count));
+    if (!value.empty()) {
+      RETURN_IF_ERROR(read_count(flag, value, UINT32_MAX, count));
+    }
     options.failures_max = count;
     return Status::success();
   }
@@ -168,7 +174,9 @@ bool is_short_with_value(const std::string& tool, const std::string& word) {
 
 const Flag* find_flag(std::string_view name) {
   for (const auto& [alias, meant] : kAliases) {
-    name = alias == name ? meant : name;
+    if (alias == name) {
+      name = meant;
+    }
   }
   const auto found = std::find_if(std::begin(kFlags), std::end(kFlags),
                                   [name](const Flag& f) { return f.name == name; });
@@ -192,7 +200,9 @@ Result<TestOptions> parse_test_options(const std::string& tool,
     if (word == "--") {
       // Everything after "--" goes to the tool. cargo also gets the "--" itself, which tells it to
       // pass the remaining arguments on to its test programs.
-      at += tool == "cargo" ? 0 : 1;
+      if (tool != "cargo") {
+        ++at;
+      }
       options.words.insert(options.words.end(), words.begin() + static_cast<long>(at), words.end());
       break;
     }
@@ -233,7 +243,13 @@ namespace fs = std::filesystem;
 
 std::string nodes_of(const TestOptions& options) {
   const char* const nodes = std::getenv("QUORATE_NODES");
-  return options.local ? "" : !options.nodes.empty() || nodes == nullptr ? options.nodes : nodes;
+  if (options.local) {
+    return "";
+  }
+  if (!options.nodes.empty() || nodes == nullptr) {
+    return options.nodes;
+  }
+  return nodes;
 }
 
 Result<std::optional<client::Options>> cluster_of(const TestOptions& options) {
@@ -248,12 +264,15 @@ Result<std::optional<client::Options>> cluster_of(const TestOptions& options) {
 }
 
 Result<client::Options> cluster_of_run(TestOptions options, const runner::PastRun& run) {
-  options.nodes = options.nodes.empty() ? run.nodes : options.nodes;
+  if (options.nodes.empty()) {
+    options.nodes = run.nodes;
+  }
   Result<std::optional<client::Options>> cluster = cluster_of(options);
   RETURN_IF_ERROR(cluster);
-  return *cluster ? Result<client::Options>(std::move(**cluster))
-                  : Result<client::Options>(Status(
-                        Code::kInvalidArgument, "no cluster is specified: use --node HOST:PORT"));
+  if (!*cluster) {
+    return Status(Code::kInvalidArgument, "no cluster is specified: use --node HOST:PORT");
+  }
+  return std::move(**cluster);
 }
 
 std::string cluster_suite(const std::string& suite) {

@@ -85,7 +85,10 @@ std::string Sessions::extract_text(const std::string& run, const std::string& na
     return "";
   }
   const auto text = found->second.texts.extract(name);
-  return text ? std::move(text.mapped()) : "";
+  if (!text) {
+    return "";
+  }
+  return std::move(text.mapped());
 }
 
 // Drops the results (`logs` and `texts`) of the oldest sessions, until the remaining results fit
@@ -131,7 +134,10 @@ void Sessions::close() {
 std::string Sessions::key_of(const std::string& run) const {
   const std::lock_guard lock(mutex_);
   const auto found = sessions_.find(run);
-  return found == sessions_.end() ? "" : found->second.key;
+  if (found == sessions_.end()) {
+    return "";
+  }
+  return found->second.key;
 }
 
 std::string Sessions::end(const std::string& run) {
@@ -311,8 +317,13 @@ std::string OutputServer::key_of(const std::string& run) const {
     return "";
   }
   std::string key = inputs_.key_of(run);
-  key = key.empty() ? sessions_.key_of(run) : key;
-  return key.empty() ? outputs_.key_of(run) : key;
+  if (key.empty()) {
+    key = sessions_.key_of(run);
+  }
+  if (key.empty()) {
+    return outputs_.key_of(run);
+  }
+  return key;
 }
 
 void OutputServer::serve(runner::Descriptor connection, uint64_t number) {
@@ -399,8 +410,10 @@ void OutputServer::send_output(const tasks::KeyedStream& client, std::string_vie
                         is_number(std::string_view(batch).substr(client.run().size() + 1)) &&
                         read_whole(request.substr(std::min(space + 1, request.size())), from);
   const std::string key = is_valid ? key_of(client.run()) : "";
-  std::optional<Outputs::Piece> piece =
-      is_valid ? outputs_.read(batch, key, from) : std::optional<Outputs::Piece>();
+  std::optional<Outputs::Piece> piece;
+  if (is_valid) {
+    piece = outputs_.read(batch, key, from);
+  }
   if (!client.send(piece ? "ok" : "none") || !piece) {
     return;
   }

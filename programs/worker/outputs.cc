@@ -65,7 +65,10 @@ void Outputs::write(const std::string& batch, runner::Stream stream, std::string
     output.file = runner::Descriptor(
         ::open(output.path.c_str(), O_CREAT | O_RDWR | O_APPEND | O_CLOEXEC, kOnlyForOwner));
   }
-  std::string piece = output.has_frames ? frame_head(stream, bytes.size()) : "";
+  std::string piece;
+  if (output.has_frames) {
+    piece = frame_head(stream, bytes.size());
+  }
   piece += bytes;
   if (::write(output.file.get(), piece.data(), piece.size()) !=
       static_cast<ssize_t>(piece.size())) {
@@ -118,7 +121,10 @@ std::string Outputs::key_of(const std::string& run) const {
 uint64_t Outputs::size(const std::string& batch) const {
   const std::lock_guard lock(mutex_);
   const auto found = open_.find(batch);
-  return found == open_.end() ? 0 : found->second.written;
+  if (found == open_.end()) {
+    return 0;
+  }
+  return found->second.written;
 }
 
 std::optional<Outputs::Piece> Outputs::read(const std::string& batch, const std::string& key,

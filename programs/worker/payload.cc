@@ -146,10 +146,11 @@ constexpr uint32_t kPayloadFormat = 1;
 
 uint32_t count_of(const json::object& object, std::string_view name, uint32_t usual) {
   const json::value* const value = object.if_contains(name);
-  return value != nullptr && value->is_int64() && value->get_int64() >= 0 &&
-                 value->get_int64() <= UINT32_MAX
-             ? static_cast<uint32_t>(value->get_int64())
-             : usual;
+  if (value != nullptr && value->is_int64() && value->get_int64() >= 0 &&
+      value->get_int64() <= UINT32_MAX) {
+    return static_cast<uint32_t>(value->get_int64());
+  }
+  return usual;
 }
 
 bool is_string(const json::value& value) { return value.is_string(); }
@@ -261,7 +262,10 @@ const Shape* find_shape(const Schema& schema, const std::string& name) {
   if (shape != schema.shapes.end()) {
     return &*shape;
   }
-  return schema.base == nullptr ? nullptr : find_shape(*schema.base, name);
+  if (schema.base == nullptr) {
+    return nullptr;
+  }
+  return find_shape(*schema.base, name);
 }
 
 // Checks an object, or all objects in nested lists, against `schema`. An error message starts with
@@ -288,9 +292,10 @@ Status check_schema(const json::value& value, const Schema& schema) {
       RETURN_IF_ERROR(check_schema(field.value(), *shape->inner));
     }
   }
-  return object.contains("input") && object.contains("input_base64")
-             ? Status(Code::kInvalidArgument, "has both \"input\" and \"input_base64\"")
-             : Status::success();
+  if (object.contains("input") && object.contains("input_base64")) {
+    return Status(Code::kInvalidArgument, "has both \"input\" and \"input_base64\"");
+  }
+  return Status::success();
 }
 
 // Parses and validates an object. Unknown, repeated or mistyped fields are errors at any depth:
@@ -340,9 +345,9 @@ Rules read_rules(const json::object& command) {
   }
   const json::object& object = value->get_object();
   rules.will_fail = truth_of(object, "will_fail");
-  rules.skip_code = object.contains("skip_code")
-                        ? static_cast<int>(count_of(object, "skip_code", 0))
-                        : rules.skip_code;
+  if (object.contains("skip_code")) {
+    rules.skip_code = static_cast<int>(count_of(object, "skip_code", 0));
+  }
   rules.pass = texts_of(array_of(object, "pass"));
   rules.fail = texts_of(array_of(object, "fail"));
   rules.skip = texts_of(array_of(object, "skip"));
@@ -354,8 +359,11 @@ Rules read_rules(const json::object& command) {
 Command read_command(const json::object& object) {
   Command command;
   const std::string script = text_of(object, "command");
-  command.words = script.empty() ? texts_of(array_of(object, "command"))
-                                 : std::vector<std::string>{"sh", "-c", script};
+  if (script.empty()) {
+    command.words = texts_of(array_of(object, "command"));
+  } else {
+    command.words = std::vector<std::string>{"sh", "-c", script};
+  }
   command.folder = text_of(object, "folder");
   command.environment = environment_lines(object);
   command.modifications = texts_of(array_of(object, "modify"));
@@ -387,8 +395,10 @@ Status check_test(const Test& test, size_t group_size) {
       return wrong("refers to a test that is not in its group");
     }
   }
-  return test.command.words.empty() && test.refusal.empty() ? wrong("has no \"command\"")
-                                                            : Status::success();
+  if (test.command.words.empty() && test.refusal.empty()) {
+    return wrong("has no \"command\"");
+  }
+  return Status::success();
 }
 
 Test read_test(const json::object& object) {
@@ -590,8 +600,11 @@ json::object attempt_object(const runner::Attempt& attempt, size_t text_bytes_ma
 runner::Attempt read_attempt(const json::object& object) {
   runner::Attempt attempt;
   const auto outcome = static_cast<size_t>(std::max(0.0, number_of(object, "outcome")));
-  attempt.report.outcome = outcome < runner::kOutcomes ? static_cast<runner::Outcome>(outcome)
-                                                       : runner::Outcome::kFailed;
+  if (outcome < runner::kOutcomes) {
+    attempt.report.outcome = static_cast<runner::Outcome>(outcome);
+  } else {
+    attempt.report.outcome = runner::Outcome::kFailed;
+  }
   attempt.report.duration = Duration::micros(static_cast<int64_t>(number_of(object, "micros")));
   attempt.report.message = get_bytes(object, "message");
   attempt.report.detail = get_bytes(object, "detail");
@@ -662,7 +675,9 @@ std::string pack_records(std::vector<runner::Record> records, std::string* whole
     packed = pack_whole(std::string(kPartial) + lines_of(records, max));
   }
   drop_long_texts(records);
-  packed = packed ? packed : pack_whole(std::string(kPartial) + lines_of(records, kShortTextBytes));
+  if (!packed) {
+    packed = pack_whole(std::string(kPartial) + lines_of(records, kShortTextBytes));
+  }
   std::stable_partition(records.begin(), records.end(), is_bad);
   const std::span<const runner::Record> all = records;
   for (size_t count = all.size() * 3 / 4; !packed; count = count * 3 / 4) {

@@ -45,10 +45,11 @@ Status add_tree(const fs::path& folder, bool is_build, std::set<std::string>& pa
       RETURN_IF_ERROR(add_tree(at->path(), is_build, paths));
     }
   }
-  return !error || error == std::errc::no_such_file_or_directory
-             ? Status()
-             : Status(Code::kUnavailable,
-                      "cannot list the files of " + folder.string() + ": " + error.message());
+  if (error && error != std::errc::no_such_file_or_directory) {
+    return Status(Code::kUnavailable,
+                  "cannot list the files of " + folder.string() + ": " + error.message());
+  }
+  return Status();
 }
 
 // Returns the files that git does not ignore, or nothing if `folder` is not in a work tree.
@@ -88,9 +89,14 @@ std::string place_named(const std::vector<std::string>& names, const std::string
   size_t end = std::string::npos;
   for (const std::string& name : names) {
     const size_t at = (path + "/").find("/" + name + "/", top.size());
-    end = at == std::string::npos ? end : std::min(end, at + 1 + name.size());
+    if (at != std::string::npos) {
+      end = std::min(end, at + 1 + name.size());
+    }
   }
-  return end == std::string::npos ? "" : path.substr(0, end);
+  if (end == std::string::npos) {
+    return "";
+  }
+  return path.substr(0, end);
 }
 
 // Returns true for installed packages, caches, and the files of editors and test tools.
@@ -154,7 +160,10 @@ Status ask_about(const std::vector<std::string>& files) {
   size_t count = 0;
   for (const auto& [folder, inner] : by_folder) {
     if (++count <= kNamesMax) {
-      names += (names.empty() ? "" : ", ") + inner.front() +
+      if (!names.empty()) {
+        names += ", ";
+      }
+      names += inner.front() +
                (inner.size() > 1 ? " and " + std::to_string(inner.size() - 1) + " more in " + folder
                                  : "");
     }
@@ -193,7 +202,10 @@ Status add_ignored_files(const std::vector<std::string>& files, const std::strin
       open.push_back(file.substr(top.size() + 1));
     }
   }
-  return open.empty() ? Status() : ask_about(open);
+  if (open.empty()) {
+    return Status();
+  }
+  return ask_about(open);
 }
 
 Status add_test_files(const fs::path& top, const ProjectParts& parts,

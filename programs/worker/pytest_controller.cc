@@ -21,7 +21,10 @@ TestExit exit_without_tests(const runner::Ending& ending) {
   constexpr TestExit kExits[] = {TestExit::kPassed,         TestExit::kFailed, TestExit::kFailed,
                                  TestExit::kInfrastructure, TestExit::kUsage,  TestExit::kUsage};
   const auto code = static_cast<size_t>(ending.exit_code);
-  return ending.signal == 0 && code < std::size(kExits) ? kExits[code] : TestExit::kInfrastructure;
+  if (ending.signal == 0 && code < std::size(kExits)) {
+    return kExits[code];
+  }
+  return TestExit::kInfrastructure;
 }
 
 }  // namespace
@@ -126,8 +129,11 @@ void PytestController::wait(const std::function<bool()>& is_done) {
     const bool is_interrupted = !signals_.drain().empty();
     if (is_interrupted || runner::Machine::now() >= options_.deadline) {
       machine_.signal(SIGKILL);
-      display_.print(is_interrupted ? "Stopping pytest.\n"
-                                    : "The run has reached its time limit.\n");
+      if (is_interrupted) {
+        display_.print("Stopping pytest.\n");
+      } else {
+        display_.print("The run has reached its time limit.\n");
+      }
       stopped_ = is_interrupted ? TestExit::kInterrupted : TestExit::kDeadline;
     }
   }

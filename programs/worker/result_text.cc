@@ -34,7 +34,10 @@ std::optional<std::string> compress(std::string_view text) {
   const bool fits = deflate(&stream, Z_FINISH) == Z_STREAM_END;
   packed.resize(stream.total_out);
   deflateEnd(&stream);
-  return fits ? std::optional(std::move(packed)) : std::nullopt;
+  if (!fits) {
+    return std::nullopt;
+  }
+  return packed;
 }
 
 std::string without_middle(std::string_view text, size_t size) {
@@ -50,7 +53,10 @@ std::optional<std::string> pack_whole(std::string_view text) {
   if (text.size() <= kPlainBytesMax && !text.starts_with(kGzipMark)) {
     return std::string(text);
   }
-  return text.size() <= kUnpackedBytesMax ? compress(text) : std::nullopt;
+  if (text.size() > kUnpackedBytesMax) {
+    return std::nullopt;
+  }
+  return compress(text);
 }
 
 std::string pack(std::string_view text) {
@@ -106,7 +112,9 @@ std::string message_of(const runner::Report& report) {
   std::string first = report.message;
   std::replace(first.begin(), first.end(), '\n', ' ');
   std::string text = report.place + (report.place.empty() ? "" : ": ") + first;
-  text += report.detail.empty() ? "" : "\n" + report.detail;
+  if (!report.detail.empty()) {
+    text += "\n" + report.detail;
+  }
   if (text.size() > kMessageBytesMax) {
     size_t size = kMessageBytesMax;
     while (size > 0 && (static_cast<unsigned char>(text[size]) & 0xC0U) == 0x80U) {

@@ -41,7 +41,13 @@ constexpr std::pair<std::string_view, bool> kSelection[] = {{"-R", true},
                                                             {"--output-on-failure", false}};
 
 std::string build_tree(const std::string& given) {
-  return !given.empty() ? given : fs::exists("CTestTestfile.cmake") ? "." : "build";
+  if (!given.empty()) {
+    return given;
+  }
+  if (fs::exists("CTestTestfile.cmake")) {
+    return ".";
+  }
+  return "build";
 }
 
 Result<runner::CtestOptions> ctest_options(const TestOptions& options) {
@@ -245,7 +251,10 @@ std::string build_tree_of(const TestOptions& options) {
 }
 
 std::string suite_of(const TestOptions& options) {
-  return options.tool == "ctest" ? "ctest " + build_tree_of(options) : options.tool;
+  if (options.tool == "ctest") {
+    return "ctest " + build_tree_of(options);
+  }
+  return options.tool;
 }
 
 void prepare(Found& found, const TestOptions& options, const runner::Store& store) {
@@ -269,7 +278,9 @@ void prepare(Found& found, const TestOptions& options, const runner::Store& stor
   found.tests = runner::select(std::move(found.tests), std::move(wanted));
   for (runner::Test& test : found.tests) {
     const History* const history = store.find(suite, test.name);
-    test.expected = history == nullptr ? test.expected : history->mean;
+    if (history != nullptr) {
+      test.expected = history->mean;
+    }
     const auto& known = store.tests_of(suite);
     // The history records the tests of a suite as "SUITE::TEST". The suite's expected duration
     // includes the durations of all those tests.

@@ -64,7 +64,11 @@ void Terminal::draw(std::string_view text, const std::string& area) {
   }
   write_all(descriptor_, frame);
   last_ = area;
-  lines_ = area.empty() ? 0 : 1 + static_cast<size_t>(std::count(area.begin(), area.end(), '\n'));
+  if (area.empty()) {
+    lines_ = 0;
+  } else {
+    lines_ = 1 + static_cast<size_t>(std::count(area.begin(), area.end(), '\n'));
+  }
 }
 
 namespace {

@@ -202,6 +202,13 @@ int fail(const Status& status) {
               status.message());
 }
 
+int exit_code_of(const Result<TestExit>& result) {
+  if (!result.ok()) {
+    return fail(result.status());
+  }
+  return static_cast<int>(*result);
+}
+
 int fail_without_tests(const TestOptions& options) {
   return fail(TestExit::kUsage, options.shards > 1 && !options.only
                                     ? "shard " + std::to_string(options.shard + 1) + "/" +
@@ -262,7 +269,9 @@ runner::Record record_of(const runner::PastResult& result) {
   report.outcome = runner::Outcome::kFailed;
   for (size_t number = 0; number < runner::kOutcomes; ++number) {
     const auto outcome = static_cast<runner::Outcome>(number);
-    report.outcome = runner::name_of(outcome) == result.outcome ? outcome : report.outcome;
+    if (runner::name_of(outcome) == result.outcome) {
+      report.outcome = outcome;
+    }
   }
   report.duration = result.duration;
   report.place = result.place;
@@ -328,7 +337,9 @@ int publish(const TestOptions& options, const runner::RunFacts& facts,
 int finish(const runner::Progress& run, const Driven& driven, const TestOptions& options,
            Store& store, const FleetRun& fleet = {}) {
   runner::RunFacts facts = facts_of(options, store);
-  facts.machine = fleet.name.empty() ? facts.machine : "the pool " + options.pool;
+  if (!fleet.name.empty()) {
+    facts.machine = "the pool " + options.pool;
+  }
   facts.slots = run.slots();
   facts.began = driven.began;
   facts.duration = driven.duration;
@@ -382,8 +393,10 @@ int run_on_fleet(const TestOptions& options, Store& store, FleetOptions fleet) {
   if (run.driven.has_ended && run.driven.exit == TestExit::kUsage) {
     return fail_without_tests(options);
   }
-  return has_begun ? finish(tracker, run.driven, options, store, run)
-                   : static_cast<int>(run.driven.exit);
+  if (has_begun) {
+    return finish(tracker, run.driven, options, store, run);
+  }
+  return static_cast<int>(run.driven.exit);
 }
 
 int run_pytest(const TestOptions& options, Store& store, const std::string& folder,
@@ -414,8 +427,10 @@ int run_pytest(const TestOptions& options, Store& store, const std::string& fold
   if (driven.has_ended && !has_results) {
     return fail_without_tests(options);
   }
-  return has_begun && has_results ? finish(run, driven, options, store)
-                                  : static_cast<int>(driven.exit);
+  if (has_begun && has_results) {
+    return finish(run, driven, options, store);
+  }
+  return static_cast<int>(driven.exit);
 }
 
 // Returns the number of commands ("suites") into which a tool such as go or jest should split its
@@ -546,8 +561,10 @@ int run_chosen(TestOptions options, Store& store) {
                                 : "Nothing to rerun: every test of that run has a result.\n");
     std::vector<runner::Record> records;
     const TestExit exit = recall(options, records) ? TestExit::kPassed : TestExit::kFailed;
-    return options.last_failed ? static_cast<int>(exit)
-                               : publish(options, facts_of(options, store), records, exit);
+    if (options.last_failed) {
+      return static_cast<int>(exit);
+    }
+    return publish(options, facts_of(options, store), records, exit);
   }
   const int code = run_tool(options, store);
   const runner::Adapter* const adapter = runner::find_adapter(options.tool);
@@ -584,14 +601,20 @@ int run_again(Store& store, const Words& words, bool only_failed) {
                  "its end-of-session checks.\n";
     return run_chosen(*options, store);
   }
-  options->earlier = only_failed ? options->earlier : run->results;
-  const Status chosen =
-      only_failed
-          ? choose_failed(store, id, *options)
-          : choose(
-                store, id, [](const runner::PastResult& result) { return !result.has_run(); },
-                *options);
-  return chosen.ok() ? run_chosen(*options, store) : fail(chosen);
+  if (!only_failed) {
+    options->earlier = run->results;
+  }
+  Status chosen;
+  if (only_failed) {
+    chosen = choose_failed(store, id, *options);
+  } else {
+    chosen = choose(
+        store, id, [](const runner::PastResult& result) { return !result.has_run(); }, *options);
+  }
+  if (!chosen.ok()) {
+    return fail(chosen);
+  }
+  return run_chosen(*options, store);
 }
 
 // ---- choosing the tool --------------------------------------------------------------------------
@@ -611,7 +634,10 @@ int run_named(Store& store, const std::string& tool, const Words& words) {
                     (meant.empty() ? "" : "; did you mean " + std::string(meant) + "?"));
   }
   const Result<TestOptions> options = parse_test_options(tool, words);
-  return options.ok() ? run_chosen(*options, store) : fail(options.status());
+  if (!options.ok()) {
+    return fail(options.status());
+  }
+  return run_chosen(*options, store);
 }
 
 int run_recognised(Store& store, Words flags) {
@@ -660,15 +686,19 @@ int test_main(const Words& words) {
   }
   if (tool == "flaky" || tool == "audit" || tool == "output") {
     const Result<TestOptions> options = parse_test_options(tool, rest);
-    const Result<TestExit> shown = !options.ok()     ? Result<TestExit>(options.status())
-                                   : tool == "flaky" ? show_flaky(store, *options)
-                                   : tool == "audit" ? show_audit(store, *options)
-                                                     : show_output(store, *options);
-    return shown.ok() ? static_cast<int>(*shown) : fail(shown.status());
+    if (!options.ok()) {
+      return fail(options.status());
+    }
+    if (tool == "flaky") {
+      return exit_code_of(show_flaky(store, *options));
+    }
+    if (tool == "audit") {
+      return exit_code_of(show_audit(store, *options));
+    }
+    return exit_code_of(show_output(store, *options));
   }
   if (tool == "results") {
-    const Result<TestExit> shown = show_results(store, rest);
-    return shown.ok() ? static_cast<int>(*shown) : fail(shown.status());
+    return exit_code_of(show_results(store, rest));
   }
   return run_named(store, tool, rest);
 }

@@ -528,7 +528,11 @@ class Worker {
   void start(const Job& job, Process process) {
     const uint32_t number = std::exchange(process.id, ++last_process_);
     const bool is_pytest = process.kind == runner::Kind::kPytest;
-    process.slot = is_pytest ? pytest_slot(job.run_number()) : free_slot();
+    if (is_pytest) {
+      process.slot = pytest_slot(job.run_number());
+    } else {
+      process.slot = free_slot();
+    }
     process.command.environment.push_back("QUORATE_SLOT=" + std::to_string(process.slot));
     if (is_pytest && !machine_.has_process(process.slot)) {
       sessions_.begin(job.run_number(), job.shared().key, wake_.get());
@@ -710,9 +714,12 @@ class Worker {
         options_.log("killed the running tasks; the cluster will reassign them");
         _exit(128 + number);
       }
-      options_.log(jobs_.empty() ? "stopping"
-                                 : "finishing " + std::to_string(jobs_.size()) +
-                                       " running tasks; send the signal again to kill them");
+      if (jobs_.empty()) {
+        options_.log("stopping");
+      } else {
+        options_.log("finishing " + std::to_string(jobs_.size()) +
+                     " running tasks; send the signal again to kill them");
+      }
       link_.drain();
     }
   }
@@ -740,7 +747,10 @@ Status write_plugin(const std::string& folder) {
   std::ofstream plugin(path);
   plugin << runner::kPytestPlugin;
   plugin.close();
-  return plugin ? Status() : Status(Code::kUnavailable, "cannot write " + path);
+  if (!plugin) {
+    return Status(Code::kUnavailable, "cannot write " + path);
+  }
+  return Status();
 }
 
 }  // namespace
@@ -754,9 +764,12 @@ Status run_worker(WorkerOptions options) {
   Result<Journal> journal = Journal::open(options.folder + "/journal");
   RETURN_IF_ERROR(journal);
   Outputs outputs(options.folder + "/output", options.output_bytes_max);
-  const std::string listen = options.listen.empty()
-                                 ? own_host_towards(options.client.nodes.front()) + ":0"
-                                 : options.listen;
+  std::string listen;
+  if (options.listen.empty()) {
+    listen = own_host_towards(options.client.nodes.front()) + ":0";
+  } else {
+    listen = options.listen;
+  }
   Inputs inputs(options.folder + "/files", options.output_bytes_max);
   Sessions sessions;
   const Result<std::unique_ptr<OutputServer>> server =

@@ -181,7 +181,10 @@ Exit run_worker_command(Session& session) {
                (options->offer.cpu == 1 ? " processor" : " processors") + ", cluster at " +
                options->client.nodes.front());
   const Status status = worker::run_worker(*options);
-  return status.ok() ? Exit::kDone : session.fail(status);
+  if (!status.ok()) {
+    return session.fail(status);
+  }
+  return Exit::kDone;
 }
 
 }  // namespace

@@ -61,7 +61,10 @@ Status Archiver::run(const volatile bool& stop) {
   if (base_ms_ != 0) {
     say("archived", "up to " + time_text(std::max(written_.reached.at_ms, base_ms_)));
   }
-  return options_.once ? gap_ : Status::success();
+  if (options_.once) {
+    return gap_;
+  }
+  return Status::success();
 }
 
 Status Archiver::open() {
@@ -270,7 +273,9 @@ Status Archiver::report() {
   if (code == Code::kPreconditionFailed || code == Code::kAlreadyExists) {
     return Status::success();
   }
-  report_at_ = answer.ok() ? Clock::now() + kReportInterval : report_at_;
+  if (answer.ok()) {
+    report_at_ = Clock::now() + kReportInterval;
+  }
   return answer.status();
 }
 

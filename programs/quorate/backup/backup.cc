@@ -87,9 +87,13 @@ Exit create(Session& asked) {
   }
   // With --survivor, use only the named node. A failover could reach a node whose replicas are
   // older or empty.
-  options.others = is_survivor ? nullptr : options.others;
+  if (is_survivor) {
+    options.others = nullptr;
+  }
   Io io = asked.io();
-  io.out = path == "-" || path == "/dev/stdout" ? io.error : io.out;
+  if (path == "-" || path == "/dev/stdout") {
+    io.out = io.error;
+  }
   Session session(asked.arguments(), options, "backup help create", io);
   // Survive a closed output pipe, so that the nodes can still be told to release their snapshots.
   (void)std::signal(SIGPIPE, SIG_IGN);
@@ -110,9 +114,12 @@ Exit create(Session& asked) {
     (void)session.call({.method = "POST", .target = "/cluster/backups"});
   }
   const json::object said = {{"bytes", written->bytes}, {"as_of_ms", written->at_ms}};
-  session.print(session.json() ? json::serialize(said) + "\n"
-                               : "ok, " + size_text(written->bytes) + ", as of " +
-                                     time_text(written->at_ms) + "\n");
+  if (session.json()) {
+    session.print(json::serialize(said) + "\n");
+  } else {
+    session.print("ok, " + size_text(written->bytes) + ", as of " + time_text(written->at_ms) +
+                  "\n");
+  }
   for (const auto& [group, command] : *cutoffs) {
     io.error("The backup lacks command " + command.text() + " and all later commands of group " +
              std::to_string(group) + ", even if they were acknowledged.\n");
@@ -157,7 +164,10 @@ Exit follow(Session& session) {
   }
   Archiver archiver(session, *options);
   const Status status = archiver.run(stop_was_asked);
-  return status.ok() ? Exit::kDone : session.fail(status);
+  if (!status.ok()) {
+    return session.fail(status);
+  }
+  return Exit::kDone;
 }
 
 Exit forget(Session& session) {
@@ -177,10 +187,13 @@ Exit forget(Session& session) {
 
 void print_range(Session& session, uint64_t from_ms, uint64_t to_ms) {
   const json::object said = {{"from_ms", from_ms}, {"to_ms", to_ms}};
-  session.print(session.json() ? json::serialize(said) + "\n"
-                : from_ms == to_ms
-                    ? "intact, as of " + time_text(from_ms) + "\n"
-                    : "intact from " + time_text(from_ms) + " to " + time_text(to_ms) + "\n");
+  if (session.json()) {
+    session.print(json::serialize(said) + "\n");
+  } else if (from_ms == to_ms) {
+    session.print("intact, as of " + time_text(from_ms) + "\n");
+  } else {
+    session.print("intact from " + time_text(from_ms) + " to " + time_text(to_ms) + "\n");
+  }
 }
 
 // Verifies each base backup, and the log from there to the next base backup. Prints the time ranges
@@ -188,13 +201,16 @@ void print_range(Session& session, uint64_t from_ms, uint64_t to_ms) {
 Status verify_archive(Session& session, const std::string& path, Progress& progress) {
   const Result<Archive> archive = Archive::open(path);
   RETURN_IF_ERROR(archive);
-  Status problem = archive->bases.empty()
-                       ? Status(Code::kNotFound, "no base backup found in " + path)
-                       : Status::success();
+  Status problem;
+  if (archive->bases.empty()) {
+    problem = Status(Code::kNotFound, "no base backup found in " + path);
+  }
   std::map<uint64_t, Plan> plans;
   for (const auto& [number, base] : archive->bases) {
     Result<Plan> plan = Plan::of_base(base, Plan::Depth::kVerify, progress);
-    problem = problem.ok() ? plan.status() : problem;
+    if (problem.ok()) {
+      problem = plan.status();
+    }
     if (plan.ok()) {
       plans.emplace(number, std::move(*plan));
     }
@@ -202,17 +218,23 @@ Status verify_archive(Session& session, const std::string& path, Progress& progr
   uint64_t from_ms = 0;
   for (auto at = plans.begin(); at != plans.end(); ++at) {
     Plan& plan = at->second;
-    from_ms = from_ms == 0 ? plan.as_of_ms() : from_ms;
+    if (from_ms == 0) {
+      from_ms = plan.as_of_ms();
+    }
     const bool is_last = std::next(at) == plans.end();
-    const std::optional<uint64_t> until_ms =
-        is_last ? std::nullopt : std::optional(std::next(at)->second.as_of_ms());
+    std::optional<uint64_t> until_ms;
+    if (!is_last) {
+      until_ms = std::next(at)->second.as_of_ms();
+    }
     const Status status =
         plan.extend(*archive, at->first, until_ms, Plan::Depth::kVerify, progress);
     // The log should reach the next base backup without a gap. kPreconditionFailed does not mean
     // that entries were lost, only that the archiver has not yet copied the log up to the time of
     // the next base backup.
     const bool is_joined = status.ok() || status.code() == Code::kPreconditionFailed;
-    problem = is_joined || !problem.ok() ? problem : status;
+    if (!is_joined && problem.ok()) {
+      problem = status;
+    }
     if (is_last || !status.ok()) {
       progress.clear();
       print_range(session, std::exchange(from_ms, 0), plan.as_of_ms());
@@ -228,7 +250,10 @@ Exit verify(Session& session) {
   if (std::filesystem::is_directory(path, ignored)) {
     const Status status = verify_archive(session, path, progress);
     progress.clear();
-    return status.ok() ? Exit::kDone : session.fail(status);
+    if (!status.ok()) {
+      return session.fail(status);
+    }
+    return Exit::kDone;
   }
   const Result<Plan> plan = Plan::of_base(path, Plan::Depth::kVerify, progress);
   progress.clear();

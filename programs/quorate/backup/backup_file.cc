@@ -219,8 +219,10 @@ Result<std::string> BlockReader::read(size_t bytes) {
 Result<std::optional<Block>> BlockReader::next(Depth depth) {
   block_offset_ = offset_;
   if (std::ungetc(std::fgetc(file_.get()), file_.get()) == EOF) {
-    return std::ferror(file_.get()) != 0 ? Result<std::optional<Block>>(damaged())
-                                         : Result<std::optional<Block>>(std::optional<Block>());
+    if (std::ferror(file_.get()) != 0) {
+      return damaged();
+    }
+    return std::optional<Block>();
   }
   const Result<std::string> head = read(kBlockHeadBytes);
   RETURN_IF_ERROR(head);
@@ -234,7 +236,9 @@ Result<std::optional<Block>> BlockReader::next(Depth depth) {
       packed_bytes > ZSTD_compressBound(kBodyBytesMax)) {
     return damaged();
   }
-  depth = block.kind == BlockKind::kMark ? Depth::kDecompress : depth;
+  if (block.kind == BlockKind::kMark) {
+    depth = Depth::kDecompress;
+  }
   if (depth == Depth::kSkip) {
     RETURN_IF_ERROR(seek(offset_ + packed_bytes - 1));
     RETURN_IF_ERROR(read(1));  // a seek also succeeds beyond the end of the file
@@ -256,9 +260,10 @@ Result<std::optional<Block>> BlockReader::next(Depth depth) {
 
 Status BlockReader::seek(uint64_t offset) {
   offset_ = offset;
-  return ::fseeko(file_.get(), static_cast<off_t>(offset), SEEK_SET) == 0
-             ? Status::success()
-             : Status(Code::kInvalidArgument, "cannot seek in " + path_);
+  if (::fseeko(file_.get(), static_cast<off_t>(offset), SEEK_SET) != 0) {
+    return Status(Code::kInvalidArgument, "cannot seek in " + path_);
+  }
+  return Status::success();
 }
 
 Status BlockReader::damaged() const {
@@ -269,7 +274,10 @@ Status BlockReader::damaged() const {
 Status sync_path(const std::string& path) {
   const int opened = ::open(path.empty() ? "." : path.c_str(), O_RDONLY);
   const bool durable = opened >= 0 && ::fsync(opened) == 0;
-  const Status status = durable ? Status::success() : write_error(path);
+  Status status;
+  if (!durable) {
+    status = write_error(path);
+  }
   if (opened >= 0) {
     (void)::close(opened);
   }

@@ -14,7 +14,10 @@ Result<FileHeader> ask_position(Session& session, bool is_survivor, const Cutoff
   }
   std::string halted;
   for (const auto& [group, command] : cutoffs) {
-    halted += (halted.empty() ? "" : ",") + command.text();
+    if (!halted.empty()) {
+      halted += ",";
+    }
+    halted += command.text();
   }
   if (!halted.empty()) {
     target.add("before", halted);
@@ -64,9 +67,13 @@ BackupJob::~BackupJob() {
 Result<bool> BackupJob::step() {
   if (phase_ != Phase::kStart && group_ < nodes_.size()) {
     keep_alive();
-    RETURN_IF_ERROR(phase_ == Phase::kOpen  ? open_snapshot()
-                    : phase_ == Phase::kLog ? copy_log()
-                                            : copy_snapshot());
+    if (phase_ == Phase::kOpen) {
+      RETURN_IF_ERROR(open_snapshot());
+    } else if (phase_ == Phase::kLog) {
+      RETURN_IF_ERROR(copy_log());
+    } else {
+      RETURN_IF_ERROR(copy_snapshot());
+    }
     return false;
   }
   group_ = 0;
@@ -120,7 +127,10 @@ Target BackupJob::target_of_group(std::string_view step, uint32_t group) const {
   if (options_.cutoffs.contains(group)) {
     target.add("before", options_.cutoffs.at(group).text());
   }
-  return options_.is_survivor ? target.add("survivor", "true") : target;
+  if (options_.is_survivor) {
+    return target.add("survivor", "true");
+  }
+  return target;
 }
 
 Status BackupJob::open_snapshot() {

@@ -174,7 +174,14 @@ class AtomicWriter final : public KeySink {
 
   Status add_command(const std::string& key, Strings command) override {
     const std::string name = command.front();
-    const size_t time_at = name == "SET" ? 4 : name.ends_with("PEXPIREAT") ? 2 : command.size();
+    size_t time_at = 0;
+    if (name == "SET") {
+      time_at = 4;
+    } else if (name.ends_with("PEXPIREAT")) {
+      time_at = 2;
+    } else {
+      time_at = command.size();
+    }
     int64_t millis = 0;
     if (time_at < command.size() && read_whole(command[time_at], millis)) {
       millis = std::min(millis + shift_millis_,
@@ -203,7 +210,9 @@ class AtomicWriter final : public KeySink {
       staged.field_expiries.push_back(std::move(command));
       return Status::success();
     }
-    staged.fields += name == "HSET" ? command.size() / 2 - 1 : 0;
+    if (name == "HSET") {
+      staged.fields += command.size() / 2 - 1;
+    }
     RETURN_IF_ERROR(writer_.add_command(staged.name, std::move(command)));
     if (name == "DEL" || std::exchange(staged.is_created, true)) {
       return Status::success();
@@ -390,7 +399,9 @@ Status Copier::run() {
   const auto& catalogue = meta->service<meta::State>(ServiceId::kMeta);
   RETURN_IF_ERROR(select_keyspaces(catalogue));
   for (kv::Keyspace& keyspace : keyspaces_) {
-    RETURN_IF_ERROR(options_.prefix.has_value() ? Status::success() : create_keyspace(keyspace));
+    if (!options_.prefix.has_value()) {
+      RETURN_IF_ERROR(create_keyspace(keyspace));
+    }
   }
   for (uint32_t number = 1; number < plan_.groups(); ++number) {
     if (!options_.keyspace.has_value() ||
@@ -398,8 +409,13 @@ Status Copier::run() {
       RETURN_IF_ERROR(copy_group(number));
     }
   }
-  RETURN_IF_ERROR(options_.prefix.has_value() ? Status::success() : finish());
-  return options_.keyspace.has_value() ? Status::success() : copy_caches(catalogue);
+  if (!options_.prefix.has_value()) {
+    RETURN_IF_ERROR(finish());
+  }
+  if (options_.keyspace.has_value()) {
+    return Status::success();
+  }
+  return copy_caches(catalogue);
 }
 
 // ---- keyspaces ----------------------------------------------------------------------------------
@@ -457,7 +473,10 @@ Status Copier::create_keyspace(kv::Keyspace& keyspace) {
   boost::json::object settings = {{"compress_above", keyspace.settings.compress_above}};
   if (keyspace.object == 0) {
     const bool is_usual = keyspace.settings.compress_above == limits::kKvCompressAboveDefault;
-    return is_usual ? Status::success() : change_keyspace(keyspace.name, settings);
+    if (is_usual) {
+      return Status::success();
+    }
+    return change_keyspace(keyspace.name, settings);
   }
   settings["name"] = keyspace.name;
   settings["partitions"] = std::min<uint64_t>(keyspace.partitions.size(), options_.target_groups);
@@ -508,8 +527,9 @@ Status Copier::copy_group(uint32_t number) {
   for (const kv::Keyspace& keyspace : keyspaces_) {
     if (std::ranges::count(keyspace.partitions, GroupId(number)) > 0) {
       RETURN_IF_ERROR(copy_keys(*group, keyspace));
-      RETURN_IF_ERROR(options_.prefix.has_value() ? Status::success()
-                                                  : copy_scripts(*group, keyspace));
+      if (!options_.prefix.has_value()) {
+        RETURN_IF_ERROR(copy_scripts(*group, keyspace));
+      }
     }
   }
   if (options_.keyspace.has_value()) {
@@ -662,7 +682,9 @@ Status Copier::copy_queue(const queue::State& queues, const std::string& name) {
       return status.saying(status.message() + "; the queue " + shown(name) +
                            " is incomplete and paused. Repeat the restore into an empty cluster");
     }
-    copy.after = page.messages.empty() ? copy.after : page.messages.back().message.id;
+    if (!page.messages.empty()) {
+      copy.after = page.messages.back().message.id;
+    }
     copy.after_id = page.ids.empty() ? after_id : after_id.assign(page.ids.back().id);
     copy.through = page.through;
     has_more = page.more;
@@ -731,7 +753,9 @@ Status Copier::copy_jobs(const stream::State& jobs) {
                                                         .held = held});
     if (submitted.status().code() != Code::kAlreadyExists) {
       RETURN_IF_ERROR(submitted);
-      restored_.jobs += submitted->created ? 1 : 0;
+      if (submitted->created) {
+        ++restored_.jobs;
+      }
     }
   }
   return Status::success();
@@ -759,8 +783,9 @@ Status Copier::copy_caches(const meta::State& catalogue) {
     if (!settings->redis.empty()) {
       configure.redis = settings->redis;
     }
-    RETURN_IF_ERROR(get_flag(object_of(there), "configured") ? Status::success()
-                                                             : ask(session_, configure).status());
+    if (!get_flag(object_of(there), "configured")) {
+      RETURN_IF_ERROR(ask(session_, configure).status());
+    }
   }
   return Status::success();
 }

@@ -50,9 +50,10 @@ Status apply_entry(const LogEntry& entry, Rebuilt& rebuilt, state::Pace* pace = 
   if (kind == raft::EntryKind::kNoop) {
     rebuilt.machine->on_new_leader(context);
   }
-  return kind == raft::EntryKind::kCommand
-             ? rebuilt.machine->apply_some(entry.payload, context, nullptr, pace, done)
-             : Status::success();
+  if (kind != raft::EntryKind::kCommand) {
+    return Status::success();
+  }
+  return rebuilt.machine->apply_some(entry.payload, context, nullptr, pace, done);
 }
 
 Status begins_later(uint64_t at_ms) {
@@ -114,7 +115,10 @@ Result<Plan> Plan::make(const std::string& path, const RestorePoint& point,
       return plan;
     }
     if (status.code() != Code::kAlreadyExists) {
-      return status.code() == Code::kNotFound && is_archive && !extended.ok() ? extended : status;
+      if (status.code() == Code::kNotFound && is_archive && !extended.ok()) {
+        return extended;
+      }
+      return status;
     }
   }
   return Status(Code::kPreconditionFailed, status.message());
@@ -128,25 +132,35 @@ Result<Plan> Plan::make_for_time(const Archive& archive, std::optional<uint64_t>
   uint64_t begin_ms = 0;
   for (auto base = archive.bases.rbegin(); base != archive.bases.rend(); ++base) {
     const Result<BlockReader> file = BlockReader::open(base->second);
-    begin_ms = file.ok() ? file->header().position.at_ms : begin_ms;
+    if (file.ok()) {
+      begin_ms = file->header().position.at_ms;
+    }
     if (file.ok() && at_ms.value_or(UINT64_MAX) < begin_ms) {
       continue;
     }
     Result<Plan> plan = of_base(base->second, Depth::kVerify, progress);
     if (!plan.ok()) {
-      failure = failure.ok() ? plan.status() : failure;
+      if (failure.ok()) {
+        failure = plan.status();
+      }
       continue;
     }
     const Status status = plan->extend(archive, base->first, at_ms, Depth::kVerify, progress);
     if (!status.ok()) {
-      return failure.ok() ? status : failure;
+      if (!failure.ok()) {
+        return failure;
+      }
+      return status;
     }
     if (at_ms.value_or(UINT64_MAX) < plan->end_.at_ms) {
       plan->limit_ms_ = at_ms;
     }
     return plan;
   }
-  return failure.ok() ? begins_later(begin_ms) : failure;
+  if (!failure.ok()) {
+    return failure;
+  }
+  return begins_later(begin_ms);
 }
 
 Result<Plan> Plan::of_base(const std::string& path, Depth depth, Progress& progress) {
@@ -181,7 +195,10 @@ Result<Plan> Plan::of_base(const std::string& path, Depth depth, Progress& progr
     is_whole = is_whole && plan.groups_[number].snapshot_bytes == header.snapshots[number].bytes &&
                plan.groups_[number].last_index == header.position.indexes[number];
   }
-  return is_whole ? Result<Plan>(std::move(plan)) : Result<Plan>(file->damaged());
+  if (!is_whole) {
+    return file->damaged();
+  }
+  return plan;
 }
 
 // Adds a block to the plan. Returns false if there is a gap between the earlier blocks and this
@@ -221,7 +238,9 @@ Status Plan::extend(const Archive& archive, uint64_t base, std::optional<uint64_
     }
     const uint64_t before_ms = end_.at_ms;
     const Status status = add_log_file(log->second, until_ms, depth, progress);
-    cause = cause.ok() || end_.at_ms > before_ms ? status : cause;
+    if (cause.ok() || end_.at_ms > before_ms) {
+      cause = status;
+    }
     if (status.code() == Code::kPreconditionFailed || status.code() == Code::kNotFound) {
       break;
     }
@@ -240,9 +259,12 @@ Status Plan::extend(const Archive& archive, uint64_t base, std::optional<uint64_
   if (has_end || base == 0) {
     return Status(Code::kPreconditionFailed, "the backup ends before that time; " + limit);
   }
-  const std::string why = !cause.ok()            ? cause.message()
-                          : archived.has_value() ? "its last log files are missing"
-                                                 : "its file 'archived' is missing or damaged";
+  std::string why = "its file 'archived' is missing or damaged";
+  if (!cause.ok()) {
+    why = cause.message();
+  } else if (archived.has_value()) {
+    why = "its last log files are missing";
+  }
   return Status(Code::kCorrupted,
                 "the archive has a gap: " + why + "; " + limit + ", or after a later base backup");
 }
@@ -266,16 +288,22 @@ Status Plan::add_log_file(const std::string& path, std::optional<uint64_t> until
     }
     progress.add(file->offset() - place.offset);
     if ((*block)->kind != BlockKind::kMark) {
-      RETURN_IF_ERROR(add_block(**block, place) ? Status::success() : gap);
+      if (!add_block(**block, place)) {
+        return gap;
+      }
       continue;
     }
     Position mark = Position::from_json(parse_object((*block)->body));
     mark.indexes.resize(groups(), UINT64_MAX);
     for (uint32_t number = 0; number < groups(); ++number) {
-      RETURN_IF_ERROR(mark.indexes[number] <= groups_[number].last_index ? Status::success() : gap);
+      if (mark.indexes[number] > groups_[number].last_index) {
+        return gap;
+      }
       mark.indexes[number] = std::max(mark.indexes[number], end_.indexes[number]);
     }
-    end_ = mark.at_ms > end_.at_ms ? mark : end_;
+    if (mark.at_ms > end_.at_ms) {
+      end_ = mark;
+    }
   }
   return Status::success();
 }
@@ -322,8 +350,14 @@ Result<uint64_t> Plan::find_revision(uint32_t group, uint64_t wanted, Progress& 
   const auto on_entry = [&](const LogEntry& entry) -> Result<bool> {
     const bool is_before = revision_of(*rebuilt) < wanted;
     RETURN_IF_ERROR(apply_entry(entry, *rebuilt));
-    at_ms = is_before ? static_cast<uint64_t>(rebuilt->stamp.millis()) : at_ms;
-    found.exceeded_at = revision_of(*rebuilt) > wanted ? rebuilt->applied.value() : UINT64_MAX;
+    if (is_before) {
+      at_ms = static_cast<uint64_t>(rebuilt->stamp.millis());
+    }
+    if (revision_of(*rebuilt) > wanted) {
+      found.exceeded_at = rebuilt->applied.value();
+    } else {
+      found.exceeded_at = UINT64_MAX;
+    }
     return found.exceeded_at == UINT64_MAX;
   };
   RETURN_IF_ERROR(replay(group, *rebuilt, progress, on_entry));
@@ -344,7 +378,9 @@ Result<Rebuilt> Plan::rebuild(uint32_t group, Progress& progress) const {
     if (revision != revisions_.end() &&
         rebuilt->applied.value() + 1 == revision->second.exceeded_at) {
       UntilRevision pace(*rebuilt, revision->second.wanted);
-      RETURN_IF_ERROR(pace.may_go_on() ? apply_entry(entry, *rebuilt, &pace) : Status::success());
+      if (pace.may_go_on()) {
+        RETURN_IF_ERROR(apply_entry(entry, *rebuilt, &pace));
+      }
       return false;
     }
     if (static_cast<uint64_t>(entry.at.millis()) > limit_ms_.value_or(UINT64_MAX)) {

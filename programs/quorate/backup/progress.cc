@@ -55,11 +55,16 @@ void Progress::clear() {
 }
 
 std::string size_text(uint64_t bytes) {
-  const auto [unit, name] = bytes < 1'000'000 ? std::pair<uint64_t, const char*>(1'000, " kB")
-                            : bytes < 1'000'000'000
-                                ? std::pair<uint64_t, const char*>(1'000'000, " MB")
-                                : std::pair<uint64_t, const char*>(1'000'000'000, " GB");
-  return std::to_string(bytes / unit) + "." + std::to_string(bytes % unit * 10 / unit) + name;
+  const auto in_units = [bytes](uint64_t unit) {
+    return std::to_string(bytes / unit) + "." + std::to_string(bytes % unit * 10 / unit);
+  };
+  if (bytes < 1'000'000) {
+    return in_units(1'000) + " kB";
+  }
+  if (bytes < 1'000'000'000) {
+    return in_units(1'000'000) + " MB";
+  }
+  return in_units(1'000'000'000) + " GB";
 }
 
 }  // namespace quorate::cli

@@ -292,7 +292,10 @@ Status check_empty(Session& session, const std::string& keyspace) {
     return Status::success();
   }
   RETURN_IF_ERROR(there);
-  return get_number(object_of(there), "keys") == 0 ? Status::success() : not_empty("the keyspace");
+  if (get_number(object_of(there), "keys") != 0) {
+    return not_empty("the keyspace");
+  }
+  return Status::success();
 }
 
 // Returns why the backup must be restored key by key, or an empty string if the state of each group
@@ -304,23 +307,32 @@ std::string why_copied(const FileHeader& backup, const CopyOptions& options) {
            " and cluster.partitions = " + std::to_string(backup.partitions) +
            ", unlike this cluster";
   }
-  return options.shifts_ends  ? "--shift-ttls was given"
-         : options.has_queues ? ""
-                              : "--no-queues was given";
+  if (options.shifts_ends) {
+    return "--shift-ttls was given";
+  }
+  if (options.has_queues) {
+    return "";
+  }
+  return "--no-queues was given";
 }
 
 Status restore_all(Session& session, const Plan& plan, const CopyOptions& options,
                    Progress& progress, Restored& restored) {
   const uint32_t groups = options.target_groups + 1;
   std::string why = why_copied(plan.header(), options);
-  const Status status = why.empty() ? install_all(session, plan, options, progress, restored)
-                                    : check_groups_empty(session, groups, progress);
+  Status status;
+  if (why.empty()) {
+    status = install_all(session, plan, options, progress, restored);
+  } else {
+    status = check_groups_empty(session, groups, progress);
+  }
   if (!status.ok()) {
     restored = {};
   }
   if (status.code() == Code::kAlreadyExists) {
-    RETURN_IF_ERROR(session.arguments().has("--force") ? Status::success()
-                                                       : not_empty("the cluster"));
+    if (!session.arguments().has("--force")) {
+      return not_empty("the cluster");
+    }
     why = "the cluster is not empty";
   } else if (!status.ok() || why.empty()) {
     return status;
@@ -401,16 +413,19 @@ Result<std::string> spool(const std::string& path, File& copy, Progress& progres
 std::string summary_of(const Plan& plan, const Restored& restored) {
   std::string text = "ok, " + std::to_string(restored.keys) + " stored";
   const auto add = [&text](uint64_t count, const char* what) {
-    text += count == 0 ? "" : ", " + std::to_string(count) + what;
+    if (count != 0) {
+      text += ", " + std::to_string(count) + what;
+    }
   };
   add(restored.kept, " kept with the current value");
   add(restored.expired, " expired since the backup (see --shift-ttls)");
   add(restored.queues.size(), restored.queues.size() == 1 ? " queue" : " queues");
   add(restored.jobs, restored.jobs == 1 ? " stream job" : " stream jobs");
   text += ", as of " + time_text(plan.as_of_ms()) + "\n";
-  return restored.jobs == 0
-             ? text
-             : text + "Stream jobs do not run until you call 'quorate stream resume JOB'.\n";
+  if (restored.jobs == 0) {
+    return text;
+  }
+  return text + "Stream jobs do not run until you call 'quorate stream resume JOB'.\n";
 }
 
 }  // namespace

@@ -100,14 +100,20 @@ std::optional<uint64_t> parse_date(std::string_view text) {
                   std::chrono::minutes(static_cast<int64_t>(minute) - zone) +
                   std::chrono::seconds(second) + milliseconds(millis);
   const int64_t at_ms = std::chrono::duration_cast<milliseconds>(at).count();
-  return at_ms < 0 ? std::nullopt : std::optional(static_cast<uint64_t>(at_ms));
+  if (at_ms < 0) {
+    return std::nullopt;
+  }
+  return static_cast<uint64_t>(at_ms);
 }
 
 std::optional<uint64_t> parse_seconds(std::string_view text) {
   uint64_t seconds = 0, millis = 0;
   const bool is_time = take_number(text, seconds) && take_fraction(text, millis) && text.empty() &&
                        seconds < UINT64_MAX / 1'000 - 1;
-  return is_time ? std::optional(seconds * 1'000 + millis) : std::nullopt;
+  if (!is_time) {
+    return std::nullopt;
+  }
+  return seconds * 1'000 + millis;
 }
 
 // Parses the cursor of a watch, such as "3:120,4:7" (GROUP:REVISION pairs), or a single revision. A
@@ -141,8 +147,10 @@ Result<RestorePoint> parse_restore_point(std::string_view text) {
   } else if (!parse_cursor(text, point.revisions)) {
     return invalid_restore_point();
   }
-  return point.is_newest() ? Result<RestorePoint>(invalid_restore_point())
-                           : Result<RestorePoint>(std::move(point));
+  if (point.is_newest()) {
+    return invalid_restore_point();
+  }
+  return point;
 }
 
 std::string time_text(uint64_t at_ms) {

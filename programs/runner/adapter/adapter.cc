@@ -44,9 +44,10 @@ Found undivided(Test suite, const SuiteRequest& request, const std::string& why)
 
 std::optional<std::string> output_of(const Command& command) {
   Result<Captured> captured = capture(command);
-  return captured.ok() && code_of(captured->ending) == 0
-             ? std::optional(std::move(captured->output))
-             : std::nullopt;
+  if (captured.ok() && code_of(captured->ending) == 0) {
+    return std::move(captured->output);
+  }
+  return std::nullopt;
 }
 
 std::vector<std::string> joined(std::vector<std::string> words,

@@ -35,7 +35,9 @@ std::string find_selection(const std::vector<std::string>& flags) {
     if (!is_among(name, kCargoSwitches) && !is_among(name, kCargoSettings)) {
       return flags[at];
     }
-    at += is_among(flags[at], kCargoSettings) ? 1 : 0;
+    if (is_among(flags[at], kCargoSettings)) {
+      ++at;
+    }
   }
   return "";
 }
@@ -107,9 +109,11 @@ Result<Found> plan_cargo(const SuiteRequest& request) {
       found.tests.push_back(suite_for("cargo test " + flag, {flag}));
     }
   }
-  return found.tests.empty() ? undivided(suite_for("cargo test", {}), request,
-                                         "its targets cannot be selected one by one")
-                             : found;
+  if (found.tests.empty()) {
+    return undivided(suite_for("cargo test", {}), request,
+                     "its targets cannot be selected one by one");
+  }
+  return found;
 }
 
 // Sets the location and the message of a failure from a panic in its output: the line "thread
@@ -300,7 +304,10 @@ class CargoReader final : public Reader {
       }
     }
     size_t threads = 0;
-    return read_whole(text, threads) && threads > 0 ? threads : processors();
+    if (read_whole(text, threads) && threads > 0) {
+      return threads;
+    }
+    return processors();
   }
 
   void end_program(Instant now) {
@@ -320,7 +327,9 @@ class CargoReader final : public Reader {
       // have run another test program that fails on purpose.
       const bool is_good = !program_.has_failed && !is_cut;
       report.outcome = each.outcome.value_or(is_cut ? Outcome::kCrashed : Outcome::kFailed);
-      report.outcome = is_good && is_failure(report.outcome) ? Outcome::kPassed : report.outcome;
+      if (is_good && is_failure(report.outcome)) {
+        report.outcome = Outcome::kPassed;
+      }
       report.duration = each.duration;
       report.message = each.message;
       if (is_failure(report.outcome)) {
@@ -334,9 +343,13 @@ class CargoReader final : public Reader {
     const bool is_test = !program_.group.empty() && !program_.has_harness;
     if (is_cut || is_test || (program_.has_failed && !has_failure)) {
       Report report;
-      report.outcome = is_cut                ? Outcome::kCrashed
-                       : program_.has_failed ? Outcome::kFailed
-                                             : Outcome::kPassed;
+      if (is_cut) {
+        report.outcome = Outcome::kCrashed;
+      } else if (program_.has_failed) {
+        report.outcome = Outcome::kFailed;
+      } else {
+        report.outcome = Outcome::kPassed;
+      }
       report.message = is_cut ? describe_cut() : "";
       report.duration = now - program_.began;
       report.output = program_.output.text();

@@ -46,7 +46,9 @@ GoLine read_go_line(const std::vector<std::string>& words) {
     }
     if (!word.starts_with("-")) {
       line.packages.push_back(word);
-      line.other = word.ends_with(".go") ? word : line.other;
+      if (word.ends_with(".go")) {
+        line.other = word;
+      }
       continue;
     }
     const size_t begin = word.starts_with("--") ? 2 : 1;
@@ -57,7 +59,9 @@ GoLine read_go_line(const std::vector<std::string>& words) {
         (is_among(name, kGoSettings) || !words[at + 1].starts_with("-"))) {
       flag.push_back(words[++at]);
     }
-    line.other = is_among(name, kGoSwitches) || is_among(name, kGoSettings) ? line.other : word;
+    if (!is_among(name, kGoSwitches) && !is_among(name, kGoSettings)) {
+      line.other = word;
+    }
     if (is_among(name, kGoBuildFlags)) {
       line.build_flags = joined(line.build_flags, flag);
     }
@@ -90,9 +94,12 @@ Result<Found> plan_go(const SuiteRequest& request) {
   // Find where to insert our flags and the package names. `go test` requires packages to precede
   // any flag that it does not know, so insert them at the front. The exception is "-C DIR", which
   // must remain the first argument.
-  const long first = line.before.empty() || !line.before[0].starts_with("-C") ? 0
-                     : line.before[0] == "-C" && line.before.size() > 1       ? 2
-                                                                              : 1;
+  long first = 1;
+  if (line.before.empty() || !line.before[0].starts_with("-C")) {
+    first = 0;
+  } else if (line.before[0] == "-C" && line.before.size() > 1) {
+    first = 2;
+  }
   const auto suite_for = [&](std::string name, const std::vector<std::string>& packages) {
     std::vector<std::string> words = line.before;
     const std::vector<std::string> ours = joined(own, packages);
@@ -175,9 +182,13 @@ class GoReader final : public Reader {
       take_output(package, test, text_of(event, "Output"));
     } else if (action == "pass" || action == "fail" || action == "skip") {
       Report report;
-      report.outcome = action == "pass"   ? Outcome::kPassed
-                       : action == "skip" ? Outcome::kSkipped
-                                          : Outcome::kFailed;
+      if (action == "pass") {
+        report.outcome = Outcome::kPassed;
+      } else if (action == "skip") {
+        report.outcome = Outcome::kSkipped;
+      } else {
+        report.outcome = Outcome::kFailed;
+      }
       report.duration = from_seconds(number_of(event, "Elapsed"));
       if (test.empty()) {
         report.output = builds_[text_of(event, "FailedBuild")].text();
@@ -190,10 +201,11 @@ class GoReader final : public Reader {
   }
 
   Status finish(Instant /*now*/) override {
-    return packages_.empty()
-               ? Status()
-               : Status(Code::kInvalidArgument,
-                        "go test reported no result for the package " + packages_.begin()->first);
+    if (!packages_.empty()) {
+      return Status(Code::kInvalidArgument,
+                    "go test reported no result for the package " + packages_.begin()->first);
+    }
+    return Status();
   }
 
  private:

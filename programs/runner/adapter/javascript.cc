@@ -84,8 +84,11 @@ std::string url_of_module(std::string_view text) {
   std::string url = "data:text/javascript,";
   for (const char c : text) {
     const auto byte = static_cast<unsigned char>(c);
-    url += std::isalnum(byte) != 0 ? std::string(1, c)
-                                   : std::string{'%', kDigits[byte / 16], kDigits[byte % 16]};
+    if (std::isalnum(byte) != 0) {
+      url += c;
+    } else {
+      url += std::string{'%', kDigits[byte / 16], kDigits[byte % 16]};
+    }
   }
   return url;
 }
@@ -125,10 +128,16 @@ Division divide_vitest(Command command, const SuiteRequest& request) {
   command.words = joined({"node", "--input-type=module", "-e", kVitestProbe, "--"}, request.words);
   const std::vector<std::string> lines = joined({""}, lines_of(output_of(command).value_or("")));
   const std::vector<std::string> files = paths_among(lines);
-  return {files, lines.back() == "coverage"                 ? kOfCoverage
-                 : lines.back() == "setup"                  ? kOfSetup
-                 : lines.back() == "none" && !files.empty() ? ""
-                                                            : kOfListing};
+  if (lines.back() == "coverage") {
+    return {files, kOfCoverage};
+  }
+  if (lines.back() == "setup") {
+    return {files, kOfSetup};
+  }
+  if (lines.back() != "none" || files.empty()) {
+    return {files, kOfListing};
+  }
+  return {files, ""};
 }
 
 // Returns the Jest or Vitest commands to run: one per shard if `divide` finds no obstacle to
@@ -253,7 +262,9 @@ class JestReader final : public Reader {
       const boost::json::object test = each.is_object() ? each.get_object() : boost::json::object();
       std::string name = group + "::";
       for (const std::string& title : texts_of(array_of(test, "ancestorTitles"))) {
-        name += title.empty() ? "" : title + " > ";
+        if (!title.empty()) {
+          name += title + " > ";
+        }
       }
       Report report = explained(path, texts_of(array_of(test, "failureMessages")));
       report.outcome = outcome_of(text_of(test, "status"));
@@ -276,9 +287,13 @@ class JestReader final : public Reader {
 
   static Outcome outcome_of(std::string_view status) {
     constexpr std::string_view kSkipped[] = {"pending", "skipped", "todo", "disabled"};
-    return status == "passed"           ? Outcome::kPassed
-           : is_among(status, kSkipped) ? Outcome::kSkipped
-                                        : Outcome::kFailed;
+    if (status == "passed") {
+      return Outcome::kPassed;
+    }
+    if (is_among(status, kSkipped)) {
+      return Outcome::kSkipped;
+    }
+    return Outcome::kFailed;
   }
 
   // Takes the message from the first line of the errors, and the location from their stack trace.

@@ -79,11 +79,12 @@ class JunitReader final : public Reader {
   [[nodiscard]] bool take_children(const Element& parent) const {
     bool has_failure = false;
     for (const auto& [tag, child] : parent) {
-      if (tag != "<xmlattr>") {
-        has_failure = (tag == "testcase"              ? take_case(child)
-                       : tag.starts_with("testsuite") ? take_suite(child)
-                                                      : take_children(child)) ||
-                      has_failure;
+      if (tag == "testcase") {
+        has_failure |= take_case(child);
+      } else if (tag.starts_with("testsuite")) {
+        has_failure |= take_suite(child);
+      } else if (tag != "<xmlattr>") {
+        has_failure |= take_children(child);
       }
     }
     return has_failure;
@@ -122,9 +123,13 @@ class JunitReader final : public Reader {
     const std::string status = lower_case(attribute_of(element, "status"));
     Report report;
     report.duration = from_seconds(amount_of(element, "time"));
-    report.outcome = is_among(status, kJunitFailures) ? Outcome::kFailed
-                     : is_among(status, kNotRun)      ? Outcome::kSkipped
-                                                      : Outcome::kPassed;
+    if (is_among(status, kJunitFailures)) {
+      report.outcome = Outcome::kFailed;
+    } else if (is_among(status, kNotRun)) {
+      report.outcome = Outcome::kSkipped;
+    } else {
+      report.outcome = Outcome::kPassed;
+    }
     Output output;
     for (const auto& [tag, child] : element) {
       const bool is_verdict = is_among(tag, kJunitFailures) || tag == "skipped";

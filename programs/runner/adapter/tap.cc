@@ -29,10 +29,14 @@ struct TapLevel {
   // Compares the number of results with the number that the plan line ("1..12") announced. Returns
   // an error message if they differ or there was no plan, and otherwise "".
   [[nodiscard]] std::string miss() const {
-    return plan == count ? ""
-           : plan        ? "the TAP plan announces " + std::to_string(*plan) + " tests, but " +
-                        std::to_string(count) + " have a result"
-                  : "the output has no TAP plan line, such as 1..12";
+    if (plan == count) {
+      return "";
+    }
+    if (plan) {
+      return "the TAP plan announces " + std::to_string(*plan) + " tests, but " +
+             std::to_string(count) + " have a result";
+    }
+    return "the output has no TAP plan line, such as 1..12";
   }
 };
 
@@ -55,18 +59,27 @@ std::optional<TapPoint> read_point(std::string_view text) {
   }
   text = trimmed(text.substr(starts_with_word(text, "-") ? 1 : 0));
   for (size_t at = 0; at < text.size(); ++at) {
-    const std::string_view rest = text[at] == '#' ? trimmed(text.substr(at + 1)) : "";
+    std::string_view rest = "";
+    if (text[at] == '#') {
+      rest = trimmed(text.substr(at + 1));
+    }
     const std::string directive = lower_case(rest.substr(0, 4));
     if (directive == "skip" || starts_with_word(lower_case(rest.substr(0, 5)), "todo")) {
       // A "not ok" line is a failure even with a SKIP directive, as in Perl's `prove` tool.
-      point.report.outcome = directive == "skip"
-                                 ? (is_ok ? Outcome::kSkipped : Outcome::kFailed)
-                                 : (is_ok ? Outcome::kUnexpectedPass : Outcome::kExpectedFailure);
+      if (directive == "skip") {
+        point.report.outcome = is_ok ? Outcome::kSkipped : Outcome::kFailed;
+      } else if (is_ok) {
+        point.report.outcome = Outcome::kUnexpectedPass;
+      } else {
+        point.report.outcome = Outcome::kExpectedFailure;
+      }
       point.report.message = trimmed(rest.substr(std::min(rest.find(' '), rest.size())));
       break;
     }
     const std::string_view pair = text.substr(at, 2);
-    at += pair == "\\#" || pair == "\\\\" ? 1 : 0;
+    if (pair == "\\#" || pair == "\\\\") {
+      ++at;
+    }
     point.name += text[at];
   }
   point.name = trimmed(point.name);
@@ -95,7 +108,9 @@ class TapReader final : public Reader {
       error_ = text;
     } else if (text.starts_with("1..") && indent % kTapIndent == 0) {
       std::optional<size_t>& plan = levels_[indent / kTapIndent].plan;
-      error_ = plan ? "the output has two TAP plan lines (1..N)" : error_;
+      if (plan) {
+        error_ = "the output has two TAP plan lines (1..N)";
+      }
       plan = std::strtoull(std::string(text.substr(3)).c_str(), nullptr, 10);
       skip_reason_ = trimmed(line.substr(std::min(line.find('#'), line.size() - 1) + 1));
       return false;
@@ -110,7 +125,9 @@ class TapReader final : public Reader {
     if (yaml_indent_) {
       cut_yaml();
     }
-    error_ = error_.empty() ? levels_[0].miss() : error_;
+    if (error_.empty()) {
+      error_ = levels_[0].miss();
+    }
     if (error_.empty() && levels_.size() > 1) {
       error_ = "the output ends with subtests whose parent test has no result line";
     }
@@ -120,7 +137,10 @@ class TapReader final : public Reader {
       report.message = skip_reason_;
       options_.on_result(options_.suite, std::move(report));
     }
-    return error_.empty() ? Status() : Status(Code::kInvalidArgument, error_);
+    if (!error_.empty()) {
+      return Status(Code::kInvalidArgument, error_);
+    }
+    return Status();
   }
 
  private:

@@ -19,7 +19,10 @@ Conclusion conclude(const Progress& run) {
   if (ledger.failures() > 0 || !has_all || !run.is_complete()) {
     return Conclusion::kIncomplete;
   }
-  return ledger.records().empty() ? Conclusion::kEmpty : Conclusion::kPassed;
+  if (ledger.records().empty()) {
+    return Conclusion::kEmpty;
+  }
+  return Conclusion::kPassed;
 }
 
 std::string repetition_in_words(size_t tests) {

@@ -36,7 +36,9 @@ bool Ledger::close(RecordId test, Attempt attempt, bool may_retry) {
   record.is_done = true;
   ++done_;
   ++counts_[static_cast<size_t>(outcome)];
-  failures_ += is_failure(outcome) ? 1 : 0;
+  if (is_failure(outcome)) {
+    ++failures_;
+  }
   if (is_failure(outcome) || record.is_flaky()) {
     updates_.push_back(test);
   }

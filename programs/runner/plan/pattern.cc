@@ -137,7 +137,9 @@ class PatternParser {
   // ordinary character, and so is a "]" that comes first.
   void read_set(std::bitset<256>& bytes) {
     const bool is_negated = at_ < text_.size() && text_[at_] == '^';
-    at_ += is_negated ? 1 : 0;
+    if (is_negated) {
+      ++at_;
+    }
     const size_t begin = at_;
     while (at_ < text_.size() && (text_[at_] != ']' || at_ == begin)) {
       const auto first = static_cast<uint8_t>(text_[at_++]);

@@ -49,7 +49,9 @@ std::optional<std::vector<GroupAllocation>> Resources::allocate(
     auto best = ids.end();
     for (auto at = ids.begin(); at != ids.end(); ++at) {
       const bool fits = at->second.free >= requirement->slots;
-      best = fits && (best == ids.end() || at->second.free < best->second.free) ? at : best;
+      if (fits && (best == ids.end() || at->second.free < best->second.free)) {
+        best = at;
+      }
     }
     if (best == ids.end()) {
       release(taken);
@@ -80,7 +82,10 @@ std::vector<std::string> resource_environment(const std::vector<GroupAllocation>
     }
     std::string types;
     for (const auto& [type, value] : values) {
-      types += (types.empty() ? "" : ",") + type;
+      if (!types.empty()) {
+        types += ",";
+      }
+      types += type;
       std::string upper = type;
       std::transform(upper.begin(), upper.end(), upper.begin(),
                      [](char c) { return c >= 'a' && c <= 'z' ? static_cast<char>(c - 32) : c; });

@@ -15,7 +15,9 @@ std::string utf8(std::string_view text) {
   std::string valid(text);
   if (!is_utf8(valid)) {
     for (char& byte : valid) {
-      byte = static_cast<uint8_t>(byte) < 0x80 ? byte : '?';
+      if (static_cast<uint8_t>(byte) >= 0x80) {
+        byte = '?';
+      }
     }
   }
   return valid;
@@ -80,9 +82,10 @@ std::pair<std::string, std::string> class_and_name(const std::string& test) {
   const size_t colons = test.rfind("::", end);
   if (colons == std::string::npos) {
     const size_t dot = test.rfind('.', end);
-    return dot == std::string::npos || dot == 0
-               ? std::pair(std::string("tests"), test)
-               : std::pair(test.substr(0, dot), test.substr(dot + 1));
+    if (dot == std::string::npos || dot == 0) {
+      return std::pair(std::string("tests"), test);
+    }
+    return std::pair(test.substr(0, dot), test.substr(dot + 1));
   }
   std::string name = test.substr(0, colons);
   for (const auto& [from, to] :
@@ -120,7 +123,10 @@ std::string repeated(std::string_view element, const Attempt& attempt, const Run
 
 std::string case_of(const Record& record, const RunFacts& facts) {
   const auto [class_name, name] = class_and_name(record.name);
-  const Duration duration = record.is_done ? record.report().duration : Duration();
+  Duration duration;
+  if (record.is_done) {
+    duration = record.report().duration;
+  }
   std::string text = "  <testcase" + attribute("name", name) + attribute("classname", class_name) +
                      attribute("time", in_seconds(duration)) + ">\n";
   if (!record.is_done) {
@@ -172,8 +178,12 @@ std::string junit_xml(const RunFacts& facts, const std::vector<Record>& records)
   std::string cases;
   for (const Record& record : records) {
     const Outcome outcome = record.is_done ? record.report().outcome : Outcome::kSkipped;
-    failures += is_failure(outcome) ? 1 : 0;
-    skipped += outcome == Outcome::kSkipped || outcome == Outcome::kExpectedFailure ? 1 : 0;
+    if (is_failure(outcome)) {
+      ++failures;
+    }
+    if (outcome == Outcome::kSkipped || outcome == Outcome::kExpectedFailure) {
+      ++skipped;
+    }
     cases += case_of(record, facts);
   }
   std::string text = "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n<testsuite";
@@ -220,7 +230,10 @@ std::string_view class_of(const Attempt& attempt, const Record& record) {
   if (is_failure(attempt.report.outcome)) {
     return record.is_flaky() ? "flaky" : "failed";
   }
-  return attempt.report.outcome == Outcome::kSkipped ? "skipped" : "passed";
+  if (attempt.report.outcome == Outcome::kSkipped) {
+    return "skipped";
+  }
+  return "passed";
 }
 
 struct Box {
@@ -313,7 +326,10 @@ std::string failures(const std::vector<Record>& records) {
             escaped(report.message) + "</summary><pre>" +
             escaped(report.output.empty() ? report.detail : report.output) + "</pre></details>\n";
   }
-  return text.empty() ? "" : "<h2>Failed and flaky</h2>\n" + text;
+  if (text.empty()) {
+    return "";
+  }
+  return "<h2>Failed and flaky</h2>\n" + text;
 }
 
 std::string slowest(const std::vector<Record>& records) {
@@ -348,8 +364,10 @@ std::string counts_of(const std::vector<Record>& records) {
   std::string text;
   for (size_t at = kOutcomes; at > 0; --at) {
     if (counts[at - 1] > 0) {
-      text += (text.empty() ? "" : ", ") + in_words(counts[at - 1]) + " " +
-              std::string(name_of(static_cast<Outcome>(at - 1)));
+      if (!text.empty()) {
+        text += ", ";
+      }
+      text += in_words(counts[at - 1]) + " " + std::string(name_of(static_cast<Outcome>(at - 1)));
     }
   }
   return text + (left > 0 ? ", " + in_words(left) + " not run" : "");

@@ -80,7 +80,9 @@ void Run::add_result(const std::string& name, Report report) {
 void Run::add_planned(TestState entry) {
   const Duration expected = entry.test.expected;
   expected_ = expected_ + expected;
-  tests_without_time_ += expected == Duration() && !entry.is_repeated ? 1 : 0;
+  if (expected == Duration() && !entry.is_repeated) {
+    ++tests_without_time_;
+  }
   schedule_.add(entry.test);
   tests_.push_back(std::move(entry));
 }
@@ -207,7 +209,9 @@ void Run::handle(const Event& event) {
   }
   ProcessState ended = std::move(state);
   // If the process could not be started, there was no kBegun event to set this time.
-  ended.began = ended.began == Instant() ? event.at : ended.began;
+  if (ended.began == Instant()) {
+    ended.began = event.at;
+  }
   processes_.erase(found);
   switch (ended.process.kind) {
     case Kind::kCommand: end_command(ended, event); break;
@@ -253,7 +257,9 @@ void Run::report(ProcessState& state, const Event& event) {
   if (!state.reports.emplace(record_id, event.report).second) {
     return;
   }
-  state.current = state.current == record_id ? std::nullopt : state.current;
+  if (state.current == record_id) {
+    state.current = std::nullopt;
+  }
   if (state.process.kind == Kind::kPytest) {
     close_in_file(state, record_id, event.report, event.at);
     stop_after_failures();
@@ -361,7 +367,9 @@ void Run::end_file(ProcessState& state, const Event& event) {
   if (tests_[test].is_repeated && !is_stopped_) {
     give_up_missing(state, event.at);
   }
-  files_done_ += tests_[test].is_repeated ? 0 : 1;
+  if (!tests_[test].is_repeated) {
+    ++files_done_;
+  }
   tests_[test].is_over = !is_interrupted_ || !state.records.empty();
   finish(test, true);
 }
@@ -377,7 +385,9 @@ void Run::give_up_missing(const ProcessState& state, Instant now) {
       continue;
     }
     Report report = record.attempts.empty() ? failure("") : record.attempts.back().report;
-    report.message += report.message.empty() ? "" : "; ";
+    if (!report.message.empty()) {
+      report.message += "; ";
+    }
     report.message +=
         "the test could not run again, because the new pytest process found no test with this name";
     ledger_.close(record_id, {std::move(report), state.process.slot, now}, false);
@@ -466,7 +476,9 @@ void Run::end_suite(ProcessState& state, const Event& event) {
     for (auto& [name, attempt] : state.results) {
       if (is_failure(attempt.report.outcome)) {
         const auto [known, is_new] = entry.failed_before.try_emplace(name, 0);
-        known->second = is_new ? ledger_.add(name) : known->second;
+        if (is_new) {
+          known->second = ledger_.add(name);
+        }
         ledger_.close(known->second, std::move(attempt));
       }
     }
@@ -546,7 +558,13 @@ void Run::finish(TestId id, bool succeeded) {
 
 size_t Run::planned() const {
   const size_t known = ledger_.records().size();
-  return files_ == 0 ? known : has_new_files_ ? 0 : std::max(known, planned_in_files_);
+  if (files_ == 0) {
+    return known;
+  }
+  if (has_new_files_) {
+    return 0;
+  }
+  return std::max(known, planned_in_files_);
 }
 
 void Run::record_rest() {
@@ -565,13 +583,19 @@ void Run::record_rest() {
 }
 
 Duration Run::expected() const {
-  return tests_without_time_ * 2 > tests_.size() ? Duration() : expected_;
+  if (tests_without_time_ * 2 > tests_.size()) {
+    return Duration();
+  }
+  return expected_;
 }
 
 Duration Run::expected_left(Instant now) const {
   Duration left = schedule_.expected_left();
   for (const auto& [id, state] : processes_) {
-    const Duration passed = state.began == Instant() ? Duration() : now - state.began;
+    Duration passed;
+    if (state.began != Instant()) {
+      passed = now - state.began;
+    }
     left = left + std::max(Duration(), state.expected - passed);
   }
   return left;

@@ -75,8 +75,10 @@ std::optional<TestId> Schedule::find_cycle() const {
     }
   }
   const auto stuck = std::find_if(open.begin(), open.end(), [](uint32_t n) { return n > 0; });
-  return stuck == open.end() ? std::nullopt
-                             : std::optional(static_cast<TestId>(stuck - open.begin()));
+  if (stuck == open.end()) {
+    return std::nullopt;
+  }
+  return static_cast<TestId>(stuck - open.begin());
 }
 
 Schedule::Rank Schedule::rank_of(TestId id) const {
@@ -164,7 +166,9 @@ void Schedule::fill(Process& process) {
   const auto add = [&](TestId id) {
     process.tests.push_back(id);
     length = length + entries_[id].expected;
-    unknown += entries_[id].expected == Duration() ? 1 : 0;
+    if (entries_[id].expected == Duration()) {
+      ++unknown;
+    }
   };
   for (TestId id = first + 1;
        id < entries_.size() && entries_[id].family == model.family && (is_whole || length <= max);
@@ -269,7 +273,9 @@ std::vector<Test> select(std::vector<Test> tests, std::vector<bool> wanted) {
   TestId count = 0;
   for (TestId id = 0; id < tests.size(); ++id) {
     numbers[id] = count;
-    count += wanted[id] ? 1 : 0;
+    if (wanted[id]) {
+      ++count;
+    }
   }
   std::vector<Test> selected;
   for (TestId id = 0; id < tests.size(); ++id) {

@@ -27,15 +27,21 @@ constexpr Duration kLong = Duration::seconds(1);
 constexpr Duration kShortest = Duration::millis(50);
 
 std::string_view word_of(Outcome outcome) {
-  return outcome == Outcome::kCrashed    ? "CRASH"
-         : outcome == Outcome::kTimedOut ? "TIMEOUT"
-                                         : "FAIL";
+  if (outcome == Outcome::kCrashed) {
+    return "CRASH";
+  }
+  if (outcome == Outcome::kTimedOut) {
+    return "TIMEOUT";
+  }
+  return "FAIL";
 }
 
 // Returns the location and the message of a failure, such as "test_a.py:12: assert 1 == 2".
 std::string reason_of(const Report& report) {
   std::string text = report.place;
-  text += text.empty() || report.message.empty() ? "" : ": ";
+  if (!text.empty() && !report.message.empty()) {
+    text += ": ";
+  }
   return plain_text(text + report.message);
 }
 
@@ -69,9 +75,10 @@ void Screen::resize(size_t width, size_t height) {
 }
 
 std::string Screen::paint(std::string_view text, Colour colour) const {
-  return !tty_.has_colours ? std::string(text)
-                           : "\x1b[" + std::to_string(static_cast<int>(colour)) + "m" +
-                                 std::string(text) + "\x1b[0m";
+  if (!tty_.has_colours) {
+    return std::string(text);
+  }
+  return "\x1b[" + std::to_string(static_cast<int>(colour)) + "m" + std::string(text) + "\x1b[0m";
 }
 
 std::string Screen::label(std::string_view word, Colour colour) const {
@@ -80,11 +87,17 @@ std::string Screen::label(std::string_view word, Colour colour) const {
 
 std::string Screen::opening() const {
   std::string text = tty_.is_terminal ? "" : "quorate: ";
-  text += run_.planned() == 0 ? files_in_words(run_) : in_words(run_.planned(), "test");
+  if (run_.planned() == 0) {
+    text += files_in_words(run_);
+  } else {
+    text += in_words(run_.planned(), "test");
+  }
   const size_t workers = run_.workers().size();
-  text += workers == 0
-              ? ", " + in_words(run_.slots(), "slot") + " on this machine"
-              : ", " + in_words(workers, "worker") + " with " + in_words(run_.slots(), "slot");
+  if (workers == 0) {
+    text += ", " + in_words(run_.slots(), "slot") + " on this machine";
+  } else {
+    text += ", " + in_words(workers, "worker") + " with " + in_words(run_.slots(), "slot");
+  }
   const Duration expected = run_.expected() / std::max(run_.slots(), 1U);
   return text + (expected == Duration() ? "" : ", about " + in_words(expected)) + "\n";
 }
@@ -92,10 +105,12 @@ std::string Screen::opening() const {
 std::string Screen::reason_of_flaky(const Record& record) const {
   const Attempt& first = record.attempts.front();
   const std::string reason = reason_of(first.report);
-  const std::string text =
-      first.worker.empty()
-          ? "passed on attempt " + std::to_string(record.attempts.size())
-          : "failed on " + first.worker + ", passed on " + record.attempts.back().worker;
+  std::string text;
+  if (first.worker.empty()) {
+    text = "passed on attempt " + std::to_string(record.attempts.size());
+  } else {
+    text = "failed on " + first.worker + ", passed on " + record.attempts.back().worker;
+  }
   return text + (reason.empty() ? "" : "; before: " + reason);
 }
 
@@ -103,7 +118,10 @@ std::string Screen::lost(const std::string& worker, size_t tests) const {
   const std::string text =
       plain_text(worker) + " does not respond. " +
       (tests == 1 ? "Its test runs" : "Its " + in_words(tests) + " tests run") + " elsewhere.\n";
-  return tty_.is_terminal ? label("LOST", Colour::kYellow) + text : "LOST " + text;
+  if (tty_.is_terminal) {
+    return label("LOST", Colour::kYellow) + text;
+  }
+  return "LOST " + text;
 }
 
 std::string Screen::update_text(RecordId test) const {
@@ -116,12 +134,17 @@ std::string Screen::update_text(RecordId test) const {
   const std::string name = plain_text(record.name);
   if (!tty_.is_terminal) {
     std::string text = std::string(word) + " " + name + " (" + in_words(report.duration);
-    text += record.attempts.back().worker.empty() ? "" : " on " + record.attempts.back().worker;
+    if (!record.attempts.back().worker.empty()) {
+      text += " on " + record.attempts.back().worker;
+    }
     if (record.attempts.size() > 1) {
       text += ", attempt " + std::to_string(record.attempts.size());
     }
     text += ")\n" + indented(reason, 4);
-    return record.is_flaky() ? text : text + indented(report.output, 4);
+    if (record.is_flaky()) {
+      return text;
+    }
+    return text + indented(report.output, 4);
   }
   const size_t width = std::min(tty_.width, kWidthMax);
   if (width < kNarrow) {
@@ -139,7 +162,10 @@ std::string Screen::update_text(RecordId test) const {
 
 std::string Screen::time_left(Instant now) const {
   const Duration left = run_.expected_left(now) / std::max(run_.slots(), 1U);
-  return run_.expected() == Duration() || left < kShortest ? "" : in_words(left) + " left";
+  if (run_.expected() == Duration() || left < kShortest) {
+    return "";
+  }
+  return in_words(left) + " left";
 }
 
 // Returns the progress bar. Progress is measured in expected running time if durations from earlier
@@ -187,7 +213,9 @@ std::string Screen::worker_lines(Instant now, size_t max) const {
   const std::vector<Running> all = run_.running();
   for (const Running& each : all) {
     const Running*& known = longest[each.worker];
-    known = known == nullptr || each.started < known->started ? &each : known;
+    if (known == nullptr || each.started < known->started) {
+      known = &each;
+    }
   }
   size_t name_width = 0;
   const std::vector<WorkerState> workers = run_.workers();
@@ -212,9 +240,11 @@ std::string Screen::worker_lines(Instant now, size_t max) const {
     const size_t room = width - std::min(width, name_width + 4 + kBusyWidth + kTimeWidth);
     const Duration passed = now - found->second->started;
     const std::string name = without_begin(plain_text(found->second->name), room);
-    text += passed < kLong ? name
-                           : padded(name, room) +
-                                 paint(padded_left(in_words(passed), kTimeWidth), Colour::kGrey);
+    if (passed < kLong) {
+      text += name;
+    } else {
+      text += padded(name, room) + paint(padded_left(in_words(passed), kTimeWidth), Colour::kGrey);
+    }
   }
   return text;
 }
@@ -230,9 +260,13 @@ std::string Screen::area(Instant now) const {
   } else {
     text += in_words(ledger.done()) + (is_narrow ? "/" : " of ") + in_words(run_.planned());
   }
-  text += ledger.failures() > 0 ? gap + in_words(ledger.failures()) + " failed" : "";
+  if (ledger.failures() > 0) {
+    text += gap + in_words(ledger.failures()) + " failed";
+  }
   const std::string left = time_left(now);
-  text += left.empty() ? "" : gap + left;
+  if (!left.empty()) {
+    text += gap + left;
+  }
   if (is_narrow) {
     return text;
   }
@@ -257,7 +291,9 @@ std::string Screen::progress(Instant now) const {
   const Ledger& ledger = run_.ledger();
   std::string text = "quorate: after " + in_words(now - began_) + ": " + in_words(ledger.done()) +
                      (run_.planned() == 0 ? "" : " of " + in_words(run_.planned())) + " done";
-  text += ledger.failures() > 0 ? ", " + in_words(ledger.failures()) + " failed" : "";
+  if (ledger.failures() > 0) {
+    text += ", " + in_words(ledger.failures()) + " failed";
+  }
   const std::string left = time_left(now);
   return text + (left.empty() ? "" : ", about " + left) + "\n";
 }
@@ -278,7 +314,10 @@ std::string counts_in_words(const Ledger& ledger) {
   std::string text;
   for (const auto& [count, word] : parts) {
     if (count > 0) {
-      text += (text.empty() ? "" : ", ") + in_words(count) + " " + word;
+      if (!text.empty()) {
+        text += ", ";
+      }
+      text += in_words(count) + " " + word;
     }
   }
   return text.empty() ? "no test ran" : text;
@@ -306,8 +345,9 @@ std::string Screen::failures() const {
 std::string Screen::flaky() const {
   std::string text;
   for (const Record& record : run_.ledger().records()) {
-    text +=
-        record.is_flaky() ? label("flaky", Colour::kYellow) + plain_text(record.name) + "\n" : "";
+    if (record.is_flaky()) {
+      text += label("flaky", Colour::kYellow) + plain_text(record.name) + "\n";
+    }
   }
   return text;
 }
@@ -317,12 +357,15 @@ std::string Screen::slowest() const {
   for (const Record& record : run_.ledger().records()) {
     const bool counts = record.is_done && (slowest == nullptr ||
                                            record.report().duration > slowest->report().duration);
-    slowest = counts ? &record : slowest;
+    if (counts) {
+      slowest = &record;
+    }
   }
-  return slowest == nullptr
-             ? ""
-             : label("slowest", Colour::kGrey) + in_words(slowest->report().duration) + "  " +
-                   plain_text(slowest->name) + "\n";
+  if (slowest == nullptr) {
+    return "";
+  }
+  return label("slowest", Colour::kGrey) + in_words(slowest->report().duration) + "  " +
+         plain_text(slowest->name) + "\n";
 }
 
 std::string Screen::summary(Instant now) const {
@@ -336,7 +379,9 @@ std::string Screen::summary(Instant now) const {
   std::string text =
       (is_green ? paint(first, Colour::kGreen) : first) + "\n" + failures() + flaky();
   for (const WorkerState& worker : run_.workers()) {
-    text += worker.is_lost ? label("lost", Colour::kYellow) + plain_text(worker.name) + "\n" : "";
+    if (worker.is_lost) {
+      text += label("lost", Colour::kYellow) + plain_text(worker.name) + "\n";
+    }
   }
   if (ledger.failures() > 0) {
     text += slowest() + label("again", Colour::kGrey) + "quorate test --last-failed\n";

@@ -23,7 +23,9 @@ TaskPosition Tracker::add_task(const std::vector<std::string>& tests, Duration e
   task.expected = expected;
   expected_ = expected_ + expected;
   expected_left_ = expected_left_ + expected;
-  tasks_without_time_ += expected == Duration() ? 1 : 0;
+  if (expected == Duration()) {
+    ++tasks_without_time_;
+  }
   return static_cast<TaskPosition>(tasks_.size());
 }
 
@@ -164,9 +166,11 @@ void Tracker::end_repetition(const TaskUpdate& update) {
   const auto failed = std::find_if(update.records.begin(), update.records.end(),
                                    [](const Record& record) { return record.has_failed(); });
   Report report = *update.report;
-  report.output = failed != update.records.end() ? failed->report().output
-                  : update.has_records           ? ""
-                                                 : report.output;
+  if (failed != update.records.end()) {
+    report.output = failed->report().output;
+  } else if (update.has_records) {
+    report.output = "";
+  }
   ledger_.close(ledger_.add(update.name + " (repeated)"),
                 {std::move(report), 0, Instant(), update.worker, update.attempt}, false);
 }
@@ -297,7 +301,10 @@ std::vector<Running> Tracker::running() const {
 }
 
 Duration Tracker::expected() const {
-  return tasks_without_time_ * 2 > tasks_.size() ? Duration() : expected_;
+  if (tasks_without_time_ * 2 > tasks_.size()) {
+    return Duration();
+  }
+  return expected_;
 }
 
 Duration Tracker::expected_left(Instant now) const {

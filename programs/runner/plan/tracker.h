@@ -92,7 +92,10 @@ class Tracker final : public Progress {
   [[nodiscard]] std::vector<Running> running() const override;
   [[nodiscard]] std::vector<WorkerState> workers() const override { return workers_; }
   [[nodiscard]] size_t planned() const override {
-    return files_done_ == files_ && !has_suites() ? ledger_.records().size() : 0;
+    if (files_done_ != files_ || has_suites()) {
+      return 0;
+    }
+    return ledger_.records().size();
   }
   [[nodiscard]] size_t files() const override { return has_suites() ? tasks_.size() : files_; }
   [[nodiscard]] bool has_suites() const override { return files_ == 0 && has_unknown_tests_; }

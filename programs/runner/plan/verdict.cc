@@ -82,7 +82,10 @@ std::string_view name_of(Outcome outcome) {
 
 std::string_view name_of_signal(int number) {
   const auto at = static_cast<size_t>(number);
-  return number > 0 && at < kSignals.size() ? kSignals[at] : std::string_view("unknown");
+  if (number > 0 && at < kSignals.size()) {
+    return kSignals[at];
+  }
+  return std::string_view("unknown");
 }
 
 uint32_t code_of(const Ending& ending) {
@@ -110,8 +113,11 @@ void judge(const Rules& rules, const Ending& ending, Report& report) {
   }
   if (ending.found_skip || (rules.skip_code >= 0 && rules.skip_code == ending.exit_code)) {
     report.outcome = Outcome::kSkipped;
-    report.message =
-        ending.found_skip ? "the output matches SKIP_REGULAR_EXPRESSION" : describe(ending);
+    if (ending.found_skip) {
+      report.message = "the output matches SKIP_REGULAR_EXPRESSION";
+    } else {
+      report.message = describe(ending);
+    }
     return;
   }
   std::string why;
@@ -162,9 +168,10 @@ constexpr std::array<std::string_view, 5> kMarks = {"Failure", "FAILED:", "Asser
 
 std::string_view trim(std::string_view text) {
   const size_t begin = text.find_first_not_of(" \t\r");
-  return begin == std::string_view::npos
-             ? std::string_view()
-             : text.substr(begin, text.find_last_not_of(" \t\r") - begin + 1);
+  if (begin == std::string_view::npos) {
+    return {};
+  }
+  return text.substr(begin, text.find_last_not_of(" \t\r") - begin + 1);
 }
 
 bool is_digit(char c) { return c >= '0' && c <= '9'; }
@@ -222,7 +229,9 @@ void explain(Report& report) {
     take_place(lines[at], end, report);
     // GoogleTest prints only "Failure" on this line, and the actual message on the following ones.
     const bool is_gtest = report.message == "Failure";
-    report.message = is_gtest ? "" : report.message;
+    if (is_gtest) {
+      report.message = "";
+    }
     report.detail = lines[at];
     for (size_t next = at + 1; next < std::min(lines.size(), at + kLinesMax); ++next) {
       if (trim(lines[next]).empty() || lines[next].starts_with("[")) {

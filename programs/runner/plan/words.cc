@@ -86,7 +86,9 @@ std::string in_seconds(Duration duration) {
 size_t width_of(std::string_view text) {
   size_t width = 0;
   for (const char byte : text) {
-    width += continues(byte) ? 0 : 1;
+    if (!continues(byte)) {
+      ++width;
+    }
   }
   return width;
 }
@@ -98,7 +100,9 @@ std::string without_begin(std::string_view text, size_t width) {
   }
   size_t at = 0;
   while (at < text.size() && (left >= width || continues(text[at]))) {
-    left -= continues(text[at]) ? 0 : 1;
+    if (!continues(text[at])) {
+      --left;
+    }
     ++at;
   }
   return "…" + std::string(text.substr(at));
@@ -110,7 +114,9 @@ std::string without_end(std::string_view text, size_t width) {
   }
   size_t at = 0;
   for (size_t taken = 0; at < text.size() && (taken + 1 < width || continues(text[at])); ++at) {
-    taken += continues(text[at]) ? 0 : 1;
+    if (!continues(text[at])) {
+      ++taken;
+    }
   }
   return std::string(text.substr(0, at)) + "…";
 }

@@ -230,9 +230,15 @@ int64_t Commands::value_in(uint32_t key, const RedisReply& reply) {
   if (shape_of(key) == Shape::kList) {
     value = value % kListStep == 0 ? value / kListStep : -1;
   } else if (shape_of(key) == Shape::kSet) {
-    value = reply.elements.size() == kSetMembers ? leading_number(reply.elements[0].text) : -1;
+    if (reply.elements.size() == kSetMembers) {
+      value = leading_number(reply.elements[0].text);
+    } else {
+      value = -1;
+    }
     for (const RedisReply& member : reply.elements) {
-      value = leading_number(member.text) == value ? value : -1;
+      if (leading_number(member.text) != value) {
+        value = -1;
+      }
     }
   }
   if (value < 0) {

@@ -61,7 +61,11 @@ void Fleet::submit() {
   for (uint64_t at = 0; at < run.tasks.size(); ++at) {
     Task& task = run.tasks[at];
     task.cpu = 1 + prng_.below(2);
-    task.lock = prng_.bernoulli(1, 3) ? "lock-" + std::to_string(prng_.below(kFleetLocks)) : "";
+    if (prng_.bernoulli(1, 3)) {
+      task.lock = "lock-" + std::to_string(prng_.below(kFleetLocks));
+    } else {
+      task.lock = "";
+    }
     task.needs_success = prng_.bernoulli(1, 2);
     while (at > 0 && prng_.bernoulli(1, 3)) {
       task.after.emplace_back(static_cast<uint32_t>(1 + prng_.below(at)));

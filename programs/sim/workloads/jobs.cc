@@ -66,8 +66,11 @@ void Jobs::submit() {
   }
   const uint64_t number = jobs_.size() + 1;
   Job& job = jobs_[number];
-  job.name = prng_.bernoulli(2, 3) ? "steady-" + std::to_string(prng_.below(kSteadyNames))
-                                   : "brief-" + std::to_string(number);
+  if (prng_.bernoulli(2, 3)) {
+    job.name = "steady-" + std::to_string(prng_.below(kSteadyNames));
+  } else {
+    job.name = "brief-" + std::to_string(number);
+  }
   job.pool = kJobPools[prng_.below(std::size(kJobPools))];
   job.length = 1 + prng_.below(12);
   job.is_slow = prng_.bernoulli(1, 5);

@@ -51,7 +51,10 @@ using service::lock::Mode;
 
 Given::Kind Given::note(GroupId group, const Acquire& asked, Token token, Instant now) {
   if (!tokens_[group].insert(token).second) {
-    return may_have_entered(asked, token) ? Kind::kEntered : Kind::kTwice;
+    if (may_have_entered(asked, token)) {
+      return Kind::kEntered;
+    }
+    return Kind::kTwice;
   }
   for (const Acquire::Item& item : asked.items) {
     const LockKey key(asked.who.domain.value(), std::string(item.name));
@@ -181,9 +184,10 @@ LockFrontend* Locks::frontend(Client& client) {
   if (!cluster_.running(client.node) || cluster_.is_paused(client.node)) {
     client.node = cluster_.any_entry_node(prng_);
   }
-  return cluster_.running(client.node) && !cluster_.is_paused(client.node)
-             ? cluster_.frontend<LockFrontend>(client.node)
-             : nullptr;
+  if (!cluster_.running(client.node) || cluster_.is_paused(client.node)) {
+    return nullptr;
+  }
+  return cluster_.frontend<LockFrontend>(client.node);
 }
 
 // ---- leases ------------------------------------------------------------------------------------
@@ -365,9 +369,12 @@ void Locks::choose(Client& client) {
   client.asked.lease = client.lease;
   const size_t count = prng_.bernoulli(1, 4) ? 2 : 1;
   for (int tries = 0; tries < 8 && client.names.size() < count; ++tries) {
-    const std::string name = prng_.bernoulli(1, 8)
-                                 ? std::string(kSemaphore)
-                                 : "lock-" + std::to_string(prng_.below(plan.locks));
+    std::string name;
+    if (prng_.bernoulli(1, 8)) {
+      name = std::string(kSemaphore);
+    } else {
+      name = "lock-" + std::to_string(prng_.below(plan.locks));
+    }
     const bool is_had = client.parted.contains(LockKey(domain, name)) ||
                         std::any_of(client.held.begin(), client.held.end(), [&](const Held& held) {
                           return held.key == LockKey(domain, name);
@@ -605,7 +612,10 @@ void Locks::note(const Client& client, const std::string& what) {
   }
   std::string text = client.owner + " " + what;
   for (const lock::Acquire::Item& item : client.asked.items) {
-    text += " " + std::string(item.name) + (item.mode == lock::Mode::kShared ? " (shared)" : "");
+    text += " " + std::string(item.name);
+    if (item.mode == lock::Mode::kShared) {
+      text += " (shared)";
+    }
   }
   world_.trace(client.node, text + " in domain " + std::to_string(client.asked.who.domain.value()));
 }
@@ -641,8 +651,10 @@ Waits waits_in(const lock::State& state, uint32_t domain) {
 }
 
 lock::Usage usage_of(const lock::State* state) {
-  return state == nullptr ? lock::Usage()
-                          : std::get<lock::Usage>(state->query(lock::Stats{}, Stamp()));
+  if (state == nullptr) {
+    return lock::Usage();
+  }
+  return std::get<lock::Usage>(state->query(lock::Stats{}, Stamp()));
 }
 
 }  // namespace
@@ -670,7 +682,9 @@ void Locks::after_event(NodeId id) {
   uint64_t applied = 0;
   for (uint32_t number = 1; number <= cluster_.plan().groups; ++number) {
     const node::Group* const group = node->group(GroupId(number));
-    applied += group == nullptr ? 0 : group->applied().value();
+    if (group != nullptr) {
+      applied += group->applied().value();
+    }
   }
   if (std::exchange(applied_[id], applied) == applied) {
     return;

@@ -30,8 +30,10 @@ void Pops::start() {
 
 std::string Pops::queue_name(bool is_list) const {
   const Plan& plan = cluster_.plan();
-  return is_list ? key_in(plan, GroupId(1), "jobs")
-                 : key_in(plan, GroupId(static_cast<uint32_t>(plan.groups)), "ranked_jobs");
+  if (is_list) {
+    return key_in(plan, GroupId(1), "jobs");
+  }
+  return key_in(plan, GroupId(static_cast<uint32_t>(plan.groups)), "ranked_jobs");
 }
 
 void Pops::push_later() {

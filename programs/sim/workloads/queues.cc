@@ -53,8 +53,14 @@ void Queues::produce(uint32_t client) {
     return;
   }
   Message message{.number = ++last_number_, .queue = prng_.below(std::size(kNames))};
-  message.queue = message.queue == kSpread && !has_partitions_ ? 0 : message.queue;
-  message.key = prng_.bernoulli(2, 3) ? "k" + std::to_string(prng_.below(kQueueKeys)) : "";
+  if (message.queue == kSpread && !has_partitions_) {
+    message.queue = 0;
+  }
+  if (prng_.bernoulli(2, 3)) {
+    message.key = "k" + std::to_string(prng_.below(kQueueKeys));
+  } else {
+    message.key = "";
+  }
   messages_.emplace(message.number, message);
   unacknowledged_.insert(message.number);
   send(message.number, cluster_.any_entry_node(prng_));
@@ -76,7 +82,11 @@ void Queues::send(uint64_t number, NodeId node) {
   const std::string body = body_of(number);
   queue::Produce::Message sent{.body = body, .key = message.key, .dedup = text};
   sent.priority = prng_.below(3);
-  sent.delay = prng_.bernoulli(1, 5) ? Duration::millis(prng_.between(1, 400)) : Duration();
+  if (prng_.bernoulli(1, 5)) {
+    sent.delay = Duration::millis(prng_.between(1, 400));
+  } else {
+    sent.delay = Duration();
+  }
   via->api().call(queue::Produce{kNames[message.queue], {sent}}, {.timeout = Duration::seconds(1)},
                   [this, number](const Result<queue::Produced>& produced, const state::Origin&) {
                     if (!produced.ok()) {
@@ -84,7 +94,9 @@ void Queues::send(uint64_t number, NodeId node) {
                     }
                     Message& taken = messages_.at(number);
                     taken.is_taken = true;
-                    taken.id = taken.id.none() ? produced->messages.front().id : taken.id;
+                    if (taken.id.none()) {
+                      taken.id = produced->messages.front().id;
+                    }
                     world_.count(produced->messages.front().is_new ? "queue_taken" : "queue_known");
                   });
 }
@@ -212,7 +224,10 @@ void Queues::ack_or_nack(const Taken& taken) {
   const std::string_view name = kNames[messages_.at(taken.message).queue];
   const auto unheard = [](const Result<queue::Settled>&, const state::Origin&) {};
   if (choice == 1) {
-    const Duration delay = prng_.bernoulli(1, 2) ? Duration::millis(100) : Duration();
+    Duration delay;
+    if (prng_.bernoulli(1, 2)) {
+      delay = Duration::millis(100);
+    }
     via->api().call(queue::Nack{name, {taken.receipt}, delay, false}, {}, unheard);
   } else {
     via->api().call(queue::Extend{name, {taken.receipt}, Duration::seconds(1)}, {}, unheard);

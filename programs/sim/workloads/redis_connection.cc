@@ -125,12 +125,18 @@ Status status_of(const RedisReply* reply) {
   if (reply == nullptr) {
     return {Code::kUnknownOutcome, "the connection has ended"};
   }
-  return reply->kind == '-' ? redis::parse_error(reply->text) : Status();
+  if (reply->kind != '-') {
+    return Status();
+  }
+  return redis::parse_error(reply->text);
 }
 
 int64_t leading_number(std::string_view text) {
   int64_t number = 0;
-  return read_whole(text.substr(0, text.find(':')), number) ? number : -1;
+  if (read_whole(text.substr(0, text.find(':')), number)) {
+    return number;
+  }
+  return -1;
 }
 
 std::string key_in(const Plan& plan, GroupId group, std::string_view name) {
@@ -175,7 +181,10 @@ class RedisConnection::ServerEnd final : public listener::Stream {
   }
   size_t write_now(boost::asio::const_buffer bytes) override {
     const size_t room = buffer_bytes_ - std::min(buffer_bytes_, link_->in_flight_.size());
-    return has_peer_left_ ? 0 : transmit(boost::asio::buffer(bytes, room));
+    if (has_peer_left_) {
+      return 0;
+    }
+    return transmit(boost::asio::buffer(bytes, room));
   }
   void finish_writing() override { close(); }
   void close() override {
@@ -397,7 +406,10 @@ Duration RedisConnection::delay() { return Duration::nanos(prng_.between(20'000,
 
 // Returns how many of the waiting bytes arrive in one TCP segment: usually all, sometimes a part.
 size_t RedisConnection::segment_of(size_t size) {
-  return size > 1 && prng_.bernoulli(1, 8) ? 1 + prng_.below(size - 1) : size;
+  if (size > 1 && prng_.bernoulli(1, 8)) {
+    return 1 + prng_.below(size - 1);
+  }
+  return size;
 }
 
 }  // namespace quorate::sim

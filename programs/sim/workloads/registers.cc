@@ -24,7 +24,10 @@ constexpr int64_t kBoundSlackPerMille = 100;
 bool is_counter(uint32_t key) { return key % 2 == 1; }
 
 int64_t register_value(const RedisReply& reply) {
-  return reply.kind == '_' ? kAbsent : leading_number(reply.text);
+  if (reply.kind == '_') {
+    return kAbsent;
+  }
+  return leading_number(reply.text);
 }
 
 RedisConnection::Words read_prefix(const state::ReadMode& mode) {
@@ -60,7 +63,10 @@ bool Registers::is_in_redis(uint32_t key) const {
   if (!cluster_.has_services()) {
     return false;
   }
-  return cluster_.plan().releases != 0 ? !is_counter(key) : key % 8 < 6;
+  if (cluster_.plan().releases != 0) {
+    return !is_counter(key);
+  }
+  return key % 8 < 6;
 }
 
 // ---- choosing operations ------------------------------------------------------------------------
@@ -166,9 +172,13 @@ void Registers::choose_write(Request& request, bool is_alone) {
   if (op.kind == OpKind::kCas) {
     const bool expects_absent =
         past.empty() || past.back().kind == OpKind::kDelete || prng_.bernoulli(1, 10);
-    op.expected = expects_absent                      ? kAbsent
-                  : past.back().kind == OpKind::kRead ? past.back().result
-                                                      : past.back().argument;
+    if (expects_absent) {
+      op.expected = kAbsent;
+    } else if (past.back().kind == OpKind::kRead) {
+      op.expected = past.back().result;
+    } else {
+      op.expected = past.back().argument;
+    }
   }
 }
 
@@ -273,7 +283,10 @@ void Registers::send_to_node(const Request& request, const Attempt& attempt) {
     on_result(*current, answer->ok, answer->value);
   };
   const Operation& op = request.op;
-  const std::string padding = op.kind == OpKind::kRead ? "" : padding_of(request.id);
+  std::string padding;
+  if (op.kind != OpKind::kRead) {
+    padding = padding_of(request.id);
+  }
   const std::string body =
       encode(RegisterCommand{op.kind, request.key, op.argument, op.expected, padding});
   node::Node& node = *cluster_.node(attempt.node);
@@ -358,9 +371,10 @@ Registers::Words Registers::command_of(const Request& request) const {
     case OpKind::kAdd: return with({"INCR", name});
     case OpKind::kCas: break;
   }
-  return op.expected == kAbsent
-             ? with({"SET", name, text_of(op.argument), "NX"})
-             : with({"KV.PUT", name, text_of(op.argument), "IFVALUE", text_of(op.expected)});
+  if (op.expected == kAbsent) {
+    return with({"SET", name, text_of(op.argument), "NX"});
+  }
+  return with({"KV.PUT", name, text_of(op.argument), "IFVALUE", text_of(op.expected)});
 }
 
 void Registers::watch_and_swap(const Request& request, const Attempt& attempt) {
@@ -527,7 +541,9 @@ std::string Registers::check() {
       return "register " + std::to_string(key) + " of group " +
              std::to_string(group_of(key).value()) + ": " + verdict.story;
     }
-    undecided_ += verdict.kind == Verdict::Kind::kUndecided ? 1 : 0;
+    if (verdict.kind == Verdict::Kind::kUndecided) {
+      ++undecided_;
+    }
   }
   return "";
 }

@@ -135,7 +135,9 @@ bool Store::hears(Client& client, uint64_t operation, NodeId node, const Status&
   if (client.operation != operation || !cluster_.speaks(node)) {
     return false;
   }
-  answered_ += status.ok() || row_of(status.code()).retry == Retry::kNo ? 1 : 0;
+  if (status.ok() || row_of(status.code()).retry == Retry::kNo) {
+    ++answered_;
+  }
   rest(client);
   return true;
 }
@@ -343,7 +345,9 @@ void Store::take_token(Client& client, kv::Api& api) {
               if (of.number != number) {
                 return;
               }
-              of.allowed += rated->allowed ? 1 : 0;
+              if (rated->allowed) {
+                ++of.allowed;
+              }
               world_.count(rated->allowed ? "store_token" : "store_no_token");
               if (of.allowed > kBurst || (!rated->allowed && of.sent <= kBurst)) {
                 complain("a rate limiter with a burst of " + std::to_string(kBurst) + " gave " +
@@ -381,7 +385,10 @@ Stamp Store::clock_of(NodeId node) {
   const bool is_right = std::none_of(faults.begin(), faults.end(), [](const FaultRule& rule) {
     return rule.kind == "wrong_clock" || rule.kind == "jump";
   });
-  return is_right ? cluster_.clock(node).wall() : Stamp();
+  if (!is_right) {
+    return Stamp();
+  }
+  return cluster_.clock(node).wall();
 }
 
 // Reads a key without occupying a simulated client, and records the result for the checker. This
@@ -419,10 +426,14 @@ void Store::find(Client& client, kv::Api& api) {
   }
   const auto mode =
       prng_.bernoulli(1, 2) ? state::Consistency::kLinearizable : state::Consistency::kFollower;
+  const char* index = "numbers";
+  if (is_late) {
+    index = "late";
+  } else if (search.by_owner) {
+    index = "owners";
+  }
   kv::Find query{.keyspace = keyspace_of(client.group),
-                 .index = is_late           ? "late"
-                          : search.by_owner ? "owners"
-                                            : "numbers",
+                 .index = index,
                  .begin = begin,
                  .end = end,
                  .backwards = prng_.bernoulli(1, 4)};

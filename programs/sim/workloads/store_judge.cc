@@ -54,7 +54,10 @@ void StoreJudge::learn(GroupId group, const kv::State& state, Index applied, Ins
 
 uint64_t StoreJudge::known(GroupId group) const {
   const auto found = truths_.find(group);
-  return found == truths_.end() ? 0 : found->second.events.size();
+  if (found == truths_.end()) {
+    return 0;
+  }
+  return found->second.events.size();
 }
 
 bool StoreJudge::has_gap() const {
@@ -125,7 +128,9 @@ std::string StoreJudge::happen(Case& it, uint64_t revision) const {
     const StoreValue& old = value_of(before->second.value);
     if (old.owner) {
       for (Tenure& tenure : it.tenures[*old.owner]) {
-        tenure.end = tenure.key == event.key ? std::min(tenure.end, revision) : tenure.end;
+        if (tenure.key == event.key) {
+          tenure.end = std::min(tenure.end, revision);
+        }
       }
     }
     it.keys.erase(before);
@@ -204,7 +209,10 @@ std::string StoreJudge::judge(const Case& it, const Told& told) {
   }
   const Event& event = it.truth.events[told.revision - 1];
   const bool is_same = event.is_ours && event.key == told.key && event.value == told.value;
-  return is_same ? "" : told.key + " was not written" + at(told.revision);
+  if (is_same) {
+    return "";
+  }
+  return told.key + " was not written" + at(told.revision);
 }
 
 std::string StoreJudge::judge(const Case& it, const Got& got) {
@@ -236,7 +244,10 @@ std::string StoreJudge::judge(const Case& it, const Got& got) {
           it.truth.events.begin() + static_cast<ptrdiff_t>(revision), it.truth.events.end(),
           [&](const Event& next) { return next.is_ours && next.key == got.key; });
       const bool is_stale = got.modified != 0 || (!may_be_gone && !is_later);
-      return is_stale ? got.key + " had a stale read that missed the change" + at(revision) : "";
+      if (!is_stale) {
+        return "";
+      }
+      return got.key + " had a stale read that missed the change" + at(revision);
     }
   }
   return "";
@@ -276,9 +287,10 @@ std::string StoreJudge::judge(const Case& it, const Watched& watched) {
       return "a watch reported " + heard.key + at(revision) + " with a wrong key, kind or value";
     }
   }
-  return next == watched.changes.size()
-             ? ""
-             : "a watch reported a change twice or too early" + at(watched.changes[next].revision);
+  if (next == watched.changes.size()) {
+    return "";
+  }
+  return "a watch reported a change twice or too early" + at(watched.changes[next].revision);
 }
 
 const StoreValue& StoreJudge::value_of(const std::string& text) const {

@@ -160,7 +160,10 @@ class StoreJudge {
   [[nodiscard]] const StoreValue& value_of(const std::string& text) const;
   // Returns the TTL with which the key was written, or zero if it never expires.
   [[nodiscard]] static Duration life_of(const Event& event) {
-    return event.expires == Stamp::never() ? Duration() : event.expires - event.at;
+    if (event.expires == Stamp::never()) {
+      return Duration();
+    }
+    return event.expires - event.at;
   }
 
   const uint64_t keys_max_;

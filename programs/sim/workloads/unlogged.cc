@@ -66,7 +66,9 @@ void Unlogged::begin(Client& client) {
   });
   world_.after(kUnloggedTimeout, [this, &client, step, reads] {
     if (client.step == step) {
-      client = reads ? client : Client{client.number, client.step, client.epoch + 1};
+      if (!reads) {
+        client = Client{client.number, client.step, client.epoch + 1};
+      }
       rest(client);
     }
   });

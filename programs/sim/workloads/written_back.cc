@@ -129,7 +129,9 @@ void WrittenBack::begin(Client& client) {
   });
   world_.after(kSavedTimeout, [this, &client, step, reads] {
     if (client.step == step) {
-      client = reads ? client : Client{client.number, client.step, client.epoch + 1};
+      if (!reads) {
+        client = Client{client.number, client.step, client.epoch + 1};
+      }
       rest(client);
     }
   });

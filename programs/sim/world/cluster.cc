@@ -32,7 +32,10 @@ Cluster::Cluster(World& world, const Plan& plan, SimulatedServices services)
 
 void Cluster::add_services(state::Registry& registry, bool is_newer, state::SpillDisk& disk) const {
   registry.add(kRegisters, [is_newer]() -> std::unique_ptr<state::Hosted> {
-    return is_newer ? state::host<RegisterMachine>() : state::host<OlderRegisterMachine>();
+    if (is_newer) {
+      return state::host<RegisterMachine>();
+    }
+    return state::host<OlderRegisterMachine>();
   });
   for (const SimulatedService& service : services_) {
     if (service.add != nullptr && service.is_used(plan_)) {
@@ -205,7 +208,11 @@ void Cluster::enter(NodeId id, Process& process) {
   if (plan_.placement != 0) {
     node::PlacementOptions options;
     options.self = {Network::address_of(id), "", ""};
-    options.site.zone = plan_.zones == 0 ? "" : "z" + std::to_string(plan_.zone_of(id));
+    if (plan_.zones == 0) {
+      options.site.zone = "";
+    } else {
+      options.site.zone = "z" + std::to_string(plan_.zone_of(id));
+    }
     options.evict_after = plan_.replace_after;
     options.dead_after = Duration::seconds(2);
     options.balance_after = Duration::seconds(1);
@@ -315,7 +322,9 @@ void Cluster::invite(GroupId group, const raft::Config& config) {
 void Cluster::count_births(Machine& machine) {
   for (uint32_t g = 0; g < machine.births.size(); ++g) {
     const bool here = machine.process->node->group(GroupId(g)) != nullptr;
-    machine.births[g] += here != (machine.births[g] % 2 == 1) ? 1 : 0;
+    if (here != (machine.births[g] % 2 == 1)) {
+      ++machine.births[g];
+    }
   }
 }
 
@@ -487,12 +496,18 @@ void Cluster::upgrade() {
 
 node::Node* Cluster::node(NodeId id) {
   Machine& m = machine(id);
-  return m.process == nullptr ? nullptr : m.process->node.get();
+  if (m.process == nullptr) {
+    return nullptr;
+  }
+  return m.process->node.get();
 }
 
 node::Placement* Cluster::placement(NodeId id) {
   Machine& m = machine(id);
-  return m.process == nullptr ? nullptr : m.process->placement.get();
+  if (m.process == nullptr) {
+    return nullptr;
+  }
+  return m.process->placement.get();
 }
 
 NodeId Cluster::any_entry_node(Prng& prng) const {
@@ -501,7 +516,10 @@ NodeId Cluster::any_entry_node(Prng& prng) const {
 
 LifeId Cluster::life(NodeId id) const {
   const Machine& m = machine(id);
-  return m.process == nullptr ? LifeId() : m.process->life;
+  if (m.process == nullptr) {
+    return LifeId();
+  }
+  return m.process->life;
 }
 
 bool Cluster::running(NodeId id) const { return machine(id).process != nullptr; }
@@ -527,7 +545,10 @@ NodeId Cluster::leader_of(GroupId group) {
 }
 
 NodeId Cluster::node_of(LifeId life) const {
-  return life.value() < lives_.size() ? lives_[life.value()] : NodeId();
+  if (life.value() >= lives_.size()) {
+    return NodeId();
+  }
+  return lives_[life.value()];
 }
 
 void Cluster::after_event(LifeId life) {

@@ -16,14 +16,20 @@ Status no_such(const std::string& path) { return {Code::kNotFound, "disk: no suc
 
 std::string parent_of(const std::string& path) {
   const size_t slash = path.rfind('/');
-  return slash == std::string::npos ? "" : path.substr(0, slash);
+  if (slash == std::string::npos) {
+    return "";
+  }
+  return path.substr(0, slash);
 }
 
 std::string clean(const std::string& path) {
   if (path == "." || path == "/") {
     return "";
   }
-  return !path.empty() && path.back() == '/' ? path.substr(0, path.size() - 1) : path;
+  if (!path.empty() && path.back() == '/') {
+    return path.substr(0, path.size() - 1);
+  }
+  return path;
 }
 
 }  // namespace
@@ -176,7 +182,10 @@ Status File::complete(const Submitted& submitted) {
     return status;
   }
   RETURN_IF_ERROR(image_.change(*inode_, std::move(change)));
-  return submitted.sync == env::Sync::kData ? finish_sync() : Status();
+  if (submitted.sync != env::Sync::kData) {
+    return Status();
+  }
+  return finish_sync();
 }
 
 // ---- DiskImage ---------------------------------------------------------------------------------
@@ -194,7 +203,9 @@ bool DiskImage::admit() {
 }
 
 Status DiskImage::check(bool sync) {
-  stats_.syncs += sync ? 1 : 0;
+  if (sync) {
+    ++stats_.syncs;
+  }
   const uint32_t ppm = sync ? model_.sync_fails_ppm : model_.write_fails_ppm;
   if (ppm > 0 && prng_.bernoulli(ppm, 1'000'000)) {
     world_.count(sync ? "sync_failed" : "write_failed");
@@ -297,7 +308,9 @@ void DiskImage::resolve_unsynced() {
   settle_names();
   bytes_ = 0;
   for (const auto& [path, inode] : now_) {
-    bytes_ += inode == nullptr ? 0 : inode->now.size();
+    if (inode != nullptr) {
+      bytes_ += inode->now.size();
+    }
   }
 }
 
@@ -462,8 +475,10 @@ Status Disk::make_directory(const std::string& raw) {
   }
   const auto it = image_.now_.find(path);
   if (it != image_.now_.end()) {
-    return it->second == nullptr ? Status()
-                                 : Status(Code::kAlreadyExists, "disk: is a file: " + path);
+    if (it->second != nullptr) {
+      return Status(Code::kAlreadyExists, "disk: is a file: " + path);
+    }
+    return Status();
   }
   const std::string parent = parent_of(path);
   if (!parent.empty() && !image_.now_.contains(parent)) {

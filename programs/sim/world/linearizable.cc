@@ -84,7 +84,10 @@ std::optional<int64_t> effect(const Operation& op, int64_t state) {
     }
     case OpKind::kAdd: {
       const int64_t sum = (state == kAbsent ? 0 : state) + op.argument;
-      return op.unknown || op.result == sum ? std::optional(sum) : std::nullopt;
+      if (op.unknown || op.result == sum) {
+        return sum;
+      }
+      return std::nullopt;
     }
   }
   return std::nullopt;
@@ -107,7 +110,10 @@ class Search {
         return when < other.when;
       }
       // At the same instant, a start comes before a return: the two operations may have overlapped.
-      return is_return != other.is_return ? !is_return : op < other.op;
+      if (is_return != other.is_return) {
+        return !is_return;
+      }
+      return op < other.op;
     }
   };
 
@@ -307,7 +313,12 @@ Verdict check_linearizable(const std::vector<Operation>& history, const CheckLim
 std::string show(const Operation& op) {
   std::string text = "c" + std::to_string(op.client) + " [" + show(op.start - Instant()) + ".." +
                      (op.unknown ? "?" : show(op.end - Instant())) + "] ";
-  const std::string outcome = op.unknown ? "unknown" : op.ok ? "ok" : "no";
+  std::string outcome = "no";
+  if (op.unknown) {
+    outcome = "unknown";
+  } else if (op.ok) {
+    outcome = "ok";
+  }
   switch (op.kind) {
     case OpKind::kRead: return text + "read : " + (op.unknown ? "unknown" : show_value(op.result));
     case OpKind::kWrite: return text + "write " + show_value(op.argument) + " : " + outcome;

@@ -150,13 +150,19 @@ NodeId Nemesis::any_running() {
       running.push_back(id);
     }
   }
-  return running.empty() ? NodeId() : running[prng_.below(running.size())];
+  if (running.empty()) {
+    return NodeId();
+  }
+  return running[prng_.below(running.size())];
 }
 
 NodeId Nemesis::any_leader() {
   const GroupId group(static_cast<uint32_t>(prng_.below(cluster_.plan().groups + 1)));
   const NodeId leader = cluster_.leader_of(group);
-  return leader.none() ? any_running() : leader;
+  if (leader.none()) {
+    return any_running();
+  }
+  return leader;
 }
 
 // ---- processes ---------------------------------------------------------------------------------
@@ -537,9 +543,12 @@ void Nemesis::drift(const FaultRule&) {
   constexpr int64_t kDriftPpmMax = 45'000;
   const NodeId id = any_node();
   // Usually choose the maximum allowed drift, because that is most likely to expose bugs in leases.
-  const int64_t drift = prng_.bernoulli(1, 3)   ? prng_.between(-kDriftPpmMax, kDriftPpmMax)
-                        : prng_.bernoulli(1, 2) ? kDriftPpmMax
-                                                : -kDriftPpmMax;
+  int64_t drift = -kDriftPpmMax;
+  if (prng_.bernoulli(1, 3)) {
+    drift = prng_.between(-kDriftPpmMax, kDriftPpmMax);
+  } else if (prng_.bernoulli(1, 2)) {
+    drift = kDriftPpmMax;
+  }
   cluster_.clock(id).set_drift(drift);
   note("n" + std::to_string(id.value()) + " clock drifts by " + std::to_string(drift) + " ppm");
   world_.count("clock_drifted");

@@ -165,7 +165,10 @@ bool Net::send(NodeId peer, std::string frame, bool first) {
 
 size_t Net::queued_bytes(NodeId peer) const {
   const auto it = links_.find(peer);
-  return it == links_.end() ? 0 : it->second.queued_bytes;
+  if (it == links_.end()) {
+    return 0;
+  }
+  return it->second.queued_bytes;
 }
 
 void Net::transmit(NodeId peer, Link& link, Link::Channel& channel, std::string frame) {

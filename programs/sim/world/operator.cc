@@ -252,8 +252,10 @@ NodeId Operator::spare_node() {
       active.push_back(id);
     }
   }
-  return active.size() > cluster_.plan().replication ? active[prng_.below(active.size())]
-                                                     : NodeId();
+  if (active.size() <= cluster_.plan().replication) {
+    return NodeId();
+  }
+  return active[prng_.below(active.size())];
 }
 
 void Operator::note(const std::string& what) {

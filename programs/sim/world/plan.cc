@@ -148,12 +148,18 @@ Status parse_line(Plan& plan, size_t number, const std::string& line) {
   if (name == "distances") {
     while (words >> word && set(&plan.distances.emplace_back(), word)) {
     }
-    return words ? bad(plan.name, number, "bad value: " + word) : Status();
+    if (words) {
+      return bad(plan.name, number, "bad value: " + word);
+    }
+    return Status();
   }
   words >> word;
   for (const Setting& setting : settings_of(plan)) {
     if (setting.name == name) {
-      return set(setting.field, word) ? Status() : bad(plan.name, number, "bad value: " + word);
+      if (!set(setting.field, word)) {
+        return bad(plan.name, number, "bad value: " + word);
+      }
+      return Status();
     }
   }
   return bad(plan.name, number, "no such setting: " + name);
@@ -163,15 +169,22 @@ Status parse_line(Plan& plan, size_t number, const std::string& line) {
 
 uint64_t Plan::zone_of(NodeId node) const {
   const uint64_t place = node.value() - 1;
-  return zones == 0 ? 0 : place < nodes ? place * zones / nodes : place % zones;
+  if (zones == 0) {
+    return 0;
+  }
+  if (place < nodes) {
+    return place * zones / nodes;
+  }
+  return place % zones;
 }
 
 Duration Plan::round_trip(NodeId from, NodeId to) const {
   const uint64_t low = std::min(zone_of(from), zone_of(to));
   const uint64_t high = std::max(zone_of(from), zone_of(to));
-  return low == high || distances.empty()
-             ? Duration()
-             : distances[low * (2 * zones - low - 1) / 2 + high - low - 1];
+  if (low == high || distances.empty()) {
+    return Duration();
+  }
+  return distances[low * (2 * zones - low - 1) / 2 + high - low - 1];
 }
 
 Result<Duration> parse_duration(std::string_view text) {

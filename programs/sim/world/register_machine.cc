@@ -107,7 +107,10 @@ RegisterAnswer RegisterMachine::query(const Query& query, Stamp) const {
 
 int64_t RegisterMachine::load(uint32_t key) const {
   const std::optional<std::string_view> record = table_.find(name_of(key));
-  return record ? static_cast<int64_t>(Reader(*record).u64()) : kAbsent;
+  if (record) {
+    return static_cast<int64_t>(Reader(*record).u64());
+  }
+  return kAbsent;
 }
 
 void RegisterMachine::store(uint32_t key, int64_t value, std::string_view padding) {

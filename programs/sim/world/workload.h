@@ -41,8 +41,10 @@ class Workload {
   template <class D>
   [[nodiscard]] D* any_frontend(NodeId& node) {
     node = cluster_.any_entry_node(prng_);
-    return cluster_.running(node) && !cluster_.is_paused(node) ? cluster_.frontend<D>(node)
-                                                               : nullptr;
+    if (!cluster_.running(node) || cluster_.is_paused(node)) {
+      return nullptr;
+    }
+    return cluster_.frontend<D>(node);
   }
   // Returns the service's state machine on the replica with the highest applied index. `machine` is
   // null if no running node has a replica of the group.

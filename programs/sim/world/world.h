@@ -102,7 +102,10 @@ class World {
     uint32_t slot;
     // The order is reversed, because the standard heap has its largest element first.
     bool operator<(const Position& other) const {
-      return when != other.when ? when > other.when : number > other.number;
+      if (when != other.when) {
+        return when > other.when;
+      }
+      return number > other.number;
     }
   };
   struct Life {

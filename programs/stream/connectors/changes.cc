@@ -20,7 +20,10 @@ std::string_view value_of(const std::vector<JsonFields::Member>& fields, const s
     names.push_back(field.name);
   }
   const size_t found = find_name(name, names).number;
-  return found == FoundName::kNone || fields[found].value == "null" ? "" : fields[found].value;
+  if (found == FoundName::kNone || fields[found].value == "null") {
+    return "";
+  }
+  return fields[found].value;
 }
 
 // Returns true for the placeholder that Debezium sends instead of a large (TOAST) Postgres value
@@ -35,8 +38,10 @@ bool is_unavailable(std::string_view value) {
 std::string json_time(int64_t millis, const std::string& form) {
   const std::string fraction = "." + std::to_string(1'000 + millis % 1'000).substr(1);
   if (form == "s" || form == "ms" || form == "us") {
-    return form == "s" ? std::to_string(millis / 1'000) + fraction
-                       : std::to_string(millis) + (form == "us" ? "000" : "");
+    if (form == "s") {
+      return std::to_string(millis / 1'000) + fraction;
+    }
+    return std::to_string(millis) + (form == "us" ? "000" : "");
   }
   const std::time_t seconds = millis / 1'000;
   std::tm parts = {};
@@ -58,7 +63,9 @@ Changes::Changes(const kernel::Table& table, bool dates_deletions)
   for (const kernel::Column& column : read_table(table).columns) {
     columns_.push_back(column.name);
     if (std::find(table.key.begin(), table.key.end(), column.name) != table.key.end()) {
-      is_text_key_ = key_.empty() ? column.type == "VARCHAR" : is_text_key_;
+      if (key_.empty()) {
+        is_text_key_ = column.type == "VARCHAR";
+      }
       key_.push_back(column.name);
     }
   }
@@ -159,7 +166,10 @@ std::string_view Changes::payload_of(std::string_view text) {
   const bool is_envelope = text.find("\"payload\"") != std::string_view::npos &&
                            json_.split(text, fields) && fields.size() == 2 && has("schema") &&
                            has("payload");
-  return is_envelope ? value_of(fields, "payload") : text;
+  if (is_envelope) {
+    return value_of(fields, "payload");
+  }
+  return text;
 }
 
 Changes::Key Changes::key_in(const Fields& fields) const {

@@ -36,7 +36,10 @@ Result<CsvColumns> csv_columns(const kernel::Table& table, std::string_view head
     if (found == FoundName::kNone) {
       std::string known;
       for (const std::string& name : names) {
-        known += (known.empty() ? "" : ", ") + name;
+        if (!known.empty()) {
+          known += ", ";
+        }
+        known += name;
       }
       return Status(Code::kInvalidArgument, "table " + table.name +
                                                 ": the CSV header has no column " + column.name +
@@ -67,7 +70,9 @@ Status split_csv(std::string_view line, size_t fields, std::vector<std::string>&
         if (line[at] == '"' && (at + 1 == line.size() || line[at + 1] != '"')) {
           break;
         }
-        at += line[at] == '"' ? 1 : 0;
+        if (line[at] == '"') {
+          ++at;
+        }
         text += line[at];
       }
       if (at++ >= line.size()) {

@@ -18,7 +18,9 @@ namespace {
 
 std::vector<kernel::Column> with_headers_as_text(std::vector<kernel::Column> columns) {
   for (kernel::Column& column : columns) {
-    column.type = column.name == "_headers" ? "VARCHAR" : column.type;
+    if (column.name == "_headers") {
+      column.type = "VARCHAR";
+    }
   }
   return columns;
 }
@@ -34,8 +36,10 @@ std::vector<kernel::ValueRows::Type> value_types(const std::vector<kernel::Colum
 std::string headers_of(const Message& message) {
   std::string text = "{";
   for (const auto& [name, value] : message.headers) {
-    text += (text.size() == 1 ? "" : ",") + json_text(as_text(name)) + ":" +
-            (value ? json_text(as_text(*value)) : "null");
+    if (text.size() != 1) {
+      text += ",";
+    }
+    text += json_text(as_text(name)) + ":" + (value ? json_text(as_text(*value)) : "null");
   }
   return text + "}";
 }
@@ -65,9 +69,13 @@ void MessageRows::set(size_t column, size_t row, const Message& message) {
     texts_.push_back(name == "_key" ? as_text(*message.key) : headers_of(message));
     rows_.set_text(column, row, texts_.back());
   } else {
-    static_cast<int64_t*>(rows_.values(column))[row] = name == "_timestamp"   ? *message.time
-                                                       : name == "_partition" ? message.partition
-                                                                              : message.offset;
+    if (name == "_timestamp") {
+      static_cast<int64_t*>(rows_.values(column))[row] = *message.time;
+    } else if (name == "_partition") {
+      static_cast<int64_t*>(rows_.values(column))[row] = message.partition;
+    } else {
+      static_cast<int64_t*>(rows_.values(column))[row] = message.offset;
+    }
   }
 }
 
@@ -149,8 +157,11 @@ Result<std::unique_ptr<Decoder>> Decoder::make(kernel::Engine& engine, const Tab
   const std::vector<bool> used = wanted_columns(engine, table);
   decoder->skip_ = option(table, "on_error") == "skip";
   decoder->csv_ = option(table, "format") == "csv";
-  RETURN_IF_ERROR(decoder->csv_ ? decoder->prepare_csv(engine, read_table(table), used, header)
-                                : decoder->prepare_json(engine, read_table(table), used));
+  if (decoder->csv_) {
+    RETURN_IF_ERROR(decoder->prepare_csv(engine, read_table(table), used, header));
+  } else {
+    RETURN_IF_ERROR(decoder->prepare_json(engine, read_table(table), used));
+  }
   RETURN_IF_ERROR(decoder->prepare_rows(engine, table));
   decoder->texts_ = std::make_unique<kernel::TextRows>(decoder->fields_);
   decoder->numbers_.resize(kernel::kBatchRowsMax);
@@ -259,7 +270,9 @@ Status Decoder::fill(Lines lines) {
         texts_->set_null(field, row);
       } else {
         texts_->set(field, row, text);
-        misfit = misfit.ok() ? check_exact(text, shape_.parts[field]) : misfit;
+        if (misfit.ok()) {
+          misfit = check_exact(text, shape_.parts[field]);
+        }
       }
     }));
     RETURN_IF_ERROR(misfit);
@@ -283,8 +296,10 @@ Status Decoder::fill_complete(Lines lines) {
 Status Decoder::push(Lines lines, const std::string& name, uint64_t first,
                      const kernel::Visit& visit, std::span<const Message> messages) {
   const Input input{lines, name, first, visit, messages};
-  return changes_ ? push_changes(input)
-                  : push_texts(lines, Origins(numbers_).first(lines.size()), input);
+  if (changes_) {
+    return push_changes(input);
+  }
+  return push_texts(lines, Origins(numbers_).first(lines.size()), input);
 }
 
 Status Decoder::push_changes(const Input& input) {
@@ -380,8 +395,11 @@ Status Decoder::push_each(Lines texts, Origins origins, const Input& input) {
     if (status.ok()) {
       status = convert(chain_, texts_->batch(count), origins.subspan(row, count), input, is_read);
     }
-    RETURN_IF_ERROR(is_read || !is_unreadable(status) ? status
-                                                      : reject(input, origins[row], status));
+    if (is_read || !is_unreadable(status)) {
+      RETURN_IF_ERROR(status);
+    } else {
+      RETURN_IF_ERROR(reject(input, origins[row], status));
+    }
   }
   return Status::success();
 }

@@ -207,8 +207,10 @@ class Generator final : public Source {
     for (int64_t& done : done_) {
       done = std::max(done, static_cast<int64_t>(reader.varint()));
     }
-    return reader.done() ? Status::success()
-                         : Status(Code::kCorrupted, "the position of a generator is damaged");
+    if (!reader.done()) {
+      return Status(Code::kCorrupted, "the position of a generator is damaged");
+    }
+    return Status::success();
   }
 
  private:
@@ -232,10 +234,11 @@ class Generator final : public Source {
 
   // Returns when the next row is due.
   [[nodiscard]] Clock::time_point due() const {
-    return rate_ == 0
-               ? begin_
-               : begin_ + std::chrono::microseconds(made_ * 1'000'000 *
-                                                    static_cast<int64_t>(share_.count) / rate_);
+    if (rate_ == 0) {
+      return begin_;
+    }
+    return begin_ + std::chrono::microseconds(made_ * 1'000'000 *
+                                              static_cast<int64_t>(share_.count) / rate_);
   }
 
   [[nodiscard]] int64_t number(size_t stripe) const {

@@ -137,7 +137,9 @@ bool JsonScanner::read_number(std::string_view& token) {
     }
     return at_ - first;
   };
-  at_ += next() == '-' ? 1 : 0;
+  if (next() == '-') {
+    ++at_;
+  }
   const bool begins_with_zero = next() == '0';
   const auto whole = digits();
   if (whole == 0 || (begins_with_zero && whole > 1)) {
@@ -151,7 +153,9 @@ bool JsonScanner::read_number(std::string_view& token) {
   }
   if (next() == 'e' || next() == 'E') {
     ++at_;
-    at_ += next() == '-' || next() == '+' ? 1 : 0;
+    if (next() == '-' || next() == '+') {
+      ++at_;
+    }
     if (digits() == 0) {
       return false;
     }
@@ -260,7 +264,10 @@ bool JsonFields::read_value(const Shape& shape) {
   if (shape.kind == Shape::Kind::kList && next() == '[') {
     return read_list(shape.parts.front());
   }
-  return shape.exact == Shape::Exact::kNone ? skip_value() : read_exact(shape);
+  if (shape.exact == Shape::Exact::kNone) {
+    return skip_value();
+  }
+  return read_exact(shape);
 }
 
 bool JsonFields::read_exact(const Shape& shape) {
@@ -271,7 +278,9 @@ bool JsonFields::read_exact(const Shape& shape) {
   }
   std::string_view value(begin, at_);
   value = value.substr(0, value.find_last_not_of(" \t\r\n") + 1);
-  misfit_ = misfit_.ok() ? check_exact(value, shape) : misfit_;
+  if (misfit_.ok()) {
+    misfit_ = check_exact(value, shape);
+  }
   // Remove a fraction that consists of zeros. DuckDB would otherwise read 9007199254740993.0 as a
   // DOUBLE, which changes its last digit.
   const size_t point = value.find(".0");
@@ -314,7 +323,9 @@ bool JsonFields::read_object(const Shape& shape) {
   if (!is_whole) {
     return false;
   }
-  at_ = may_change ? begin : at_;
+  if (may_change) {
+    at_ = begin;
+  }
   const bool is_read = !may_change || each_field([&](Name name) {
     const auto field = std::find_if(fields.begin(), fields.end(),
                                     [name](const Field& one) { return one.name == name.data(); });
@@ -387,8 +398,12 @@ bool JsonFields::skip_value() {
       }
       continue;
     }
-    depth += c == '{' || c == '[' ? 1 : 0;
-    depth -= closes ? 1 : 0;
+    if (c == '{' || c == '[') {
+      ++depth;
+    }
+    if (closes) {
+      --depth;
+    }
     ++at_;
   }
   return false;

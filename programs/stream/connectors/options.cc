@@ -81,7 +81,10 @@ const std::vector<Option>& known_options() {
 std::string list_of(const std::vector<std::string_view>& words) {
   std::string text;
   for (const std::string_view word : words) {
-    text += (text.empty() ? "" : ", ") + std::string(word);
+    if (!text.empty()) {
+      text += ", ";
+    }
+    text += std::string(word);
   }
   return text;
 }
@@ -173,7 +176,10 @@ Result<std::string> partition_columns(const kernel::Table& table) {
       return Status(Code::kInvalidArgument,
                     "the option partition_by names an unknown column: " + name);
     }
-    list += (list.empty() ? "" : ", ") + stream::quoted(name);
+    if (!list.empty()) {
+      list += ", ";
+    }
+    list += stream::quoted(name);
   }
   return list;
 }
@@ -199,10 +205,11 @@ bool is_complete(const kernel::Table& table) {
 
 Status check_local(const std::string& path) {
   const size_t scheme = path.find("://");
-  return scheme == std::string::npos || path.find('/') < scheme
-             ? Status::success()
-             : Status(Code::kInvalidArgument,
-                      path + " is a URL, but only a path on this machine is supported");
+  if (scheme != std::string::npos && path.find('/') >= scheme) {
+    return Status(Code::kInvalidArgument,
+                  path + " is a URL, but only a path on this machine is supported");
+  }
+  return Status::success();
 }
 
 Status check_directions(const kernel::Table& table, bool is_read, bool is_written) {
@@ -247,14 +254,19 @@ Status check_use(const kernel::Table& table, bool writes) {
 
 std::string option(const kernel::Table& table, std::string_view name) {
   const auto found = table.options.find(std::string(name));
-  return found == table.options.end() ? std::string() : found->second;
+  if (found == table.options.end()) {
+    return {};
+  }
+  return found->second;
 }
 
 Status error_of(const std::string& table, const Status& status) {
   const bool is_named =
       table.empty() || status.message().find("table " + table) != std::string::npos;
-  return status.ok() || is_named ? status
-                                 : status.saying("table " + table + ": " + status.message());
+  if (status.ok() || is_named) {
+    return status;
+  }
+  return status.saying("table " + table + ": " + status.message());
 }
 
 Status check_options(const kernel::Table& table) {
@@ -298,7 +310,10 @@ Status check_options(const kernel::Table& table) {
   }
   const std::string conflict = conflict_of(table);
   const std::string mismatch = conflict.empty() ? mismatch_of(table) : conflict;
-  return mismatch.empty() ? Status::success() : fail(mismatch);
+  if (!mismatch.empty()) {
+    return fail(mismatch);
+  }
+  return Status::success();
 }
 
 }  // namespace quorate::stream

@@ -31,8 +31,10 @@ constexpr uint64_t kRotatedBytesMax = 64 << 20;
 constexpr size_t kStagedBytes = 1 << 20;
 
 Status file_error(const fs::path& path, const std::error_code& error) {
-  return error ? Status(Code::kUnavailable, path.string() + ": " + error.message())
-               : Status::success();
+  if (error) {
+    return Status(Code::kUnavailable, path.string() + ": " + error.message());
+  }
+  return Status::success();
 }
 
 // Syncs a file or a directory.
@@ -156,8 +158,10 @@ struct Portion {
     return portion;
   }
   [[nodiscard]] OpenFile file_after() const {
-    return completes ? file.next()
-                     : OpenFile{file.writer, file.number, file.begun, file.bytes + rows.size()};
+    if (completes) {
+      return file.next();
+    }
+    return OpenFile{file.writer, file.number, file.begun, file.bytes + rows.size()};
   }
 };
 
@@ -177,8 +181,10 @@ class RotatingSink final : public Sink {
   }
 
   Status flush() override {
-    return is_held_ || (rows_.size() < kStagedBytes && !is_due()) ? Status::success()
-                                                                  : put_out(seal_portion(is_due()));
+    if (is_held_ || (rows_.size() < kStagedBytes && !is_due())) {
+      return Status::success();
+    }
+    return put_out(seal_portion(is_due()));
   }
   // Writes any remaining rows and publishes the open file. In a job with checkpoints no rows
   // remain, because the final checkpoint has written them. A published file is marked as done, so
@@ -224,12 +230,19 @@ class RotatingSink final : public Sink {
     if (portion->rows.empty() && !portion->completes && !is_first) {
       return Status::success();
     }
-    return guard_ == nullptr ? put(*portion) : guard_->write([&] { return put(*portion); });
+    if (guard_ != nullptr) {
+      return guard_->write([&] { return put(*portion); });
+    }
+    return put(*portion);
   }
 
  private:
   [[nodiscard]] bool has_rows() const { return open_.bytes + rows_.size() > 0; }
-  void note_rows() { open_.begun = has_rows() ? open_.begun : clock_time(); }
+  void note_rows() {
+    if (!has_rows()) {
+      open_.begun = clock_time();
+    }
+  }
   [[nodiscard]] bool is_due() const {
     return has_rows() && (clock_time() / period_ != open_.begun / period_ ||
                           open_.bytes + rows_.size() >= kRotatedBytesMax);
@@ -291,7 +304,10 @@ class RotatingSink final : public Sink {
     const auto output = open_output(file, true);
     RETURN_IF_ERROR(output);
     RETURN_IF_ERROR(output->put(place, bytes));
-    return place == 0 ? sync_path(directory_) : Status::success();
+    if (place != 0) {
+      return Status::success();
+    }
+    return sync_path(directory_);
   }
 
   Status convert(const OpenFile& file, const Layout& layout) const {
@@ -378,12 +394,17 @@ Layout layout_of(const kernel::Table& table, const std::vector<kernel::Column>& 
     files.names.push_back(column.name);
     const std::string name = stream::quoted(column.name);
     // Parquet has no 128-bit integers, and DuckDB would round them to DOUBLE.
-    const std::string type = format == "parquet"
-                                 ? with_types(column.type, {{"HUGEINT", "DECIMAL(38, 0)"},
-                                                            {"UHUGEINT", "DECIMAL(38, 0)"}})
-                                 : column.type;
-    files.select += (files.select.empty() ? "" : ", ") +
-                    (format == "json" ? json_value(column) : name + "::" + type) + " AS " + name;
+    std::string type;
+    if (format == "parquet") {
+      type =
+          with_types(column.type, {{"HUGEINT", "DECIMAL(38, 0)"}, {"UHUGEINT", "DECIMAL(38, 0)"}});
+    } else {
+      type = column.type;
+    }
+    if (!files.select.empty()) {
+      files.select += ", ";
+    }
+    files.select += (format == "json" ? json_value(column) : name + "::" + type) + " AS " + name;
   }
   if (format == "csv") {
     files.options += option(table, "header") == "false" ? ", HEADER false" : ", HEADER true";

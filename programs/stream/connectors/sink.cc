@@ -123,8 +123,10 @@ Status write_all(int descriptor, const std::string& name, std::string_view text)
 }
 
 Status truncate_at(int descriptor, const std::string& name, uint64_t place) {
-  return ::ftruncate(descriptor, static_cast<off_t>(place)) == 0 ? Status::success()
-                                                                 : failed_at(name);
+  if (::ftruncate(descriptor, static_cast<off_t>(place)) != 0) {
+    return failed_at(name);
+  }
+  return Status::success();
 }
 
 Status put_at(int descriptor, const std::string& name, uint64_t place, std::string_view text) {
@@ -136,9 +138,10 @@ Status put_at(int descriptor, const std::string& name, uint64_t place, std::stri
                       ". Restore the file, or start the job without its state");
   }
   RETURN_IF_ERROR(truncate_at(descriptor, name, place));
-  return ::lseek(descriptor, static_cast<off_t>(place), SEEK_SET) < 0
-             ? failed_at(name)
-             : write_all(descriptor, name, text);
+  if (::lseek(descriptor, static_cast<off_t>(place), SEEK_SET) < 0) {
+    return failed_at(name);
+  }
+  return write_all(descriptor, name, text);
 }
 
 // Makes the column names unique, as JSON objects require. For example, a second column named
@@ -163,9 +166,12 @@ std::string csv_query(const std::vector<kernel::Column>& columns) {
   std::string list;
   for (const kernel::Column& column : columns) {
     const std::string text = sql_text(column);
-    list += (list.empty() ? "" : " || ',' || ") + ("coalesce(CASE WHEN regexp_matches(" + text) +
-            ", '[\",\\r\\n]') OR " + text + " = '' THEN '\"' || replace(" + text +
-            ", '\"', '\"\"') || '\"' ELSE " + text + " END, '')";
+    if (!list.empty()) {
+      list += " || ',' || ";
+    }
+    list += ("coalesce(CASE WHEN regexp_matches(" + text) + ", '[\",\\r\\n]') OR " + text +
+            " = '' THEN '\"' || replace(" + text + ", '\"', '\"\"') || '\"' ELSE " + text +
+            " END, '')";
   }
   return "SELECT " + list + " FROM edge";
 }
@@ -175,7 +181,10 @@ std::string csv_header(const std::vector<kernel::Column>& columns) {
   for (const kernel::Column& column : columns) {
     const bool is_plain = column.name.find_first_of("\",\r\n") == std::string::npos;
     // CSV and SQL quote a name in the same way.
-    line += (line.empty() ? "" : ",") + (is_plain ? column.name : stream::quoted(column.name));
+    if (!line.empty()) {
+      line += ",";
+    }
+    line += is_plain ? column.name : stream::quoted(column.name);
   }
   return line + "\n";
 }
@@ -189,7 +198,10 @@ std::string may_be_infinite(const kernel::Column& column) {
   }
   const bool has_numbers = has_type(column.type, "DOUBLE") || has_type(column.type, "FLOAT") ||
                            has_type(column.type, "JSON") || has_type(column.type, "VARIANT");
-  return has_numbers ? "regexp_matches(" + name + "::VARCHAR, '(?i)inf|nan')" : "";
+  if (!has_numbers) {
+    return "";
+  }
+  return "regexp_matches(" + name + "::VARCHAR, '(?i)inf|nan')";
 }
 
 // Returns SQL that converts the value to valid JSON. DuckDB writes NaN and Infinity without quotes,
@@ -203,9 +215,11 @@ std::string valid_json(const std::string& value, const std::string& condition) {
   const std::string marked = "regexp_replace(" + text +
                              R"sql(, '("(?:[^"\\]|\\.)*")|((?i)-?(?:nan|inf(?:inity)?))', )sql"
                              R"sql('\1' || chr(1) || '\2' || chr(1), 'g'))sql";
-  return condition.empty() ? text
-                           : "CASE WHEN " + condition + " THEN replace(replace(" + marked +
-                                 ", chr(1) || chr(1), ''), chr(1), '\"') ELSE " + text + " END";
+  if (condition.empty()) {
+    return text;
+  }
+  return "CASE WHEN " + condition + " THEN replace(replace(" + marked +
+         ", chr(1) || chr(1), ''), chr(1), '\"') ELSE " + text + " END";
 }
 
 class LineSink final : public Sink {
@@ -224,7 +238,10 @@ class LineSink final : public Sink {
       });
       return Status::success();
     }));
-    return text_.size() < kWriteBytes ? Status::success() : flush();
+    if (text_.size() < kWriteBytes) {
+      return Status::success();
+    }
+    return flush();
   }
 
   Status flush() override {
@@ -254,7 +271,10 @@ class LineSink final : public Sink {
   Status reserve(std::string_view sealed) override {
     Reader reader(sealed);
     const uint64_t place = reader.varint();
-    return output_.reserve ? output_.reserve(place, reader.rest()) : Status::success();
+    if (!output_.reserve) {
+      return Status::success();
+    }
+    return output_.reserve(place, reader.rest());
   }
 
   Status put_out(std::string_view sealed) override {
@@ -264,7 +284,10 @@ class LineSink final : public Sink {
     if (output_.put) {
       return output_.put(place, text);
     }
-    return text.empty() ? Status::success() : output_.write(text);
+    if (!text.empty()) {
+      return output_.write(text);
+    }
+    return Status::success();
   }
 
   Result<bool> can_deduplicate(std::string_view sealed, kernel::Time age) override {
@@ -290,7 +313,10 @@ class LineSink final : public Sink {
 
  private:
   [[nodiscard]] uint64_t places_of(std::string_view text) const {
-    return output_.count ? output_.count(text) : text.size();
+    if (output_.count) {
+      return output_.count(text);
+    }
+    return text.size();
   }
 
   const kernel::Chain encode_;
@@ -309,19 +335,22 @@ Status put_out_again(Sink& sink, std::string_view sealed, kernel::Time age,
   if (*is_safe || if_unconfirmed == "write") {
     return sink.put_out(sealed);
   }
-  return if_unconfirmed == "skip"
-             ? Status::success()
-             : Status(
-                   Code::kPreconditionFailed,
-                   "the checkpoint is so old that the job cannot tell whether its last rows were "
-                   "written. Add the option if_unconfirmed = 'write', which may repeat these "
-                   "rows, or if_unconfirmed = 'skip', which may lose them");
+  if (if_unconfirmed != "skip") {
+    return Status(Code::kPreconditionFailed,
+                  "the checkpoint is so old that the job cannot tell whether its last rows were "
+                  "written. Add the option if_unconfirmed = 'write', which may repeat these "
+                  "rows, or if_unconfirmed = 'skip', which may lose them");
+  }
+  return Status::success();
 }
 
 std::string json_value(const kernel::Column& column) {
   const std::string value = stream::quoted(column.name) + "::" + column.type;
   const std::string condition = may_be_infinite(column);
-  return condition.empty() ? value : "(" + valid_json(value, condition) + ")::JSON";
+  if (condition.empty()) {
+    return value;
+  }
+  return "(" + valid_json(value, condition) + ")::JSON";
 }
 
 std::string json_expression(const std::vector<kernel::Column>& columns) {
@@ -336,9 +365,15 @@ std::string json_expression(const std::vector<kernel::Column>& columns) {
       return "CASE WHEN " + name + " THEN " + object(", " + name + " := true") + " ELSE " +
              object("") + " END";
     }
-    list += (list.empty() ? "" : ", ") + name + " := " + name;
+    if (!list.empty()) {
+      list += ", ";
+    }
+    list += name + " := " + name;
     if (const std::string condition = may_be_infinite(column); !condition.empty()) {
-      conditions += (conditions.empty() ? "" : " OR ") + condition;
+      if (!conditions.empty()) {
+        conditions += " OR ";
+      }
+      conditions += condition;
     }
   }
   return object("");
@@ -350,8 +385,10 @@ std::string field_text(const kernel::Column& column) {
   if (column.marks_deletion) {
     return "CASE WHEN " + stream::quoted(column.name) + " THEN 'true' END";
   }
-  return is_nested ? "(" + valid_json(stream::quoted(column.name), may_be_infinite(column)) + ")"
-                   : sql_text(column);
+  if (is_nested) {
+    return "(" + valid_json(stream::quoted(column.name), may_be_infinite(column)) + ")";
+  }
+  return sql_text(column);
 }
 
 SortedSet sorted_set_of(const kernel::Table& table) {
@@ -384,7 +421,10 @@ std::string key_expression(const kernel::Table& table) {
   std::string key = is_named ? literal(table.name) : "";
   for (const std::string& column :
        is_named&& table.key.empty() ? std::vector{table.columns.front().name} : table.key) {
-    key += (key.empty() ? "" : " || ':' || ") + stream::quoted(column) + "::VARCHAR";
+    if (!key.empty()) {
+      key += " || ':' || ";
+    }
+    key += stream::quoted(column) + "::VARCHAR";
   }
   return key;
 }
@@ -393,9 +433,13 @@ std::string value_expression(const kernel::Table& table, std::vector<kernel::Col
   const bool may_delete = columns.back().marks_deletion && !key_expression(table).empty();
   columns.resize(columns.size() - (may_delete ? 1 : 0));
   std::string value = option(table, "value");
-  value = value.empty() ? json_expression(columns) : value;
-  return may_delete ? "CASE WHEN NOT " + std::string(kernel::kDeleted) + " THEN " + value + " END"
-                    : value;
+  if (value.empty()) {
+    value = json_expression(columns);
+  }
+  if (may_delete) {
+    return "CASE WHEN NOT " + std::string(kernel::kDeleted) + " THEN " + value + " END";
+  }
+  return value;
 }
 
 Result<std::unique_ptr<Sink>> make_line_sink(kernel::Engine& engine,
@@ -467,7 +511,10 @@ Result<Output> open_output(const kernel::Table& table, bool is_resumed,
     RETURN_IF_ERROR(write([&] { return put_at(descriptor, path, place, text); }));
     // After a crash, only the text in the newest checkpoint can be written again. So this text must
     // be durable before the next checkpoint.
-    return ::fdatasync(descriptor) == 0 ? Status::success() : failed_at(path);
+    if (::fdatasync(descriptor) != 0) {
+      return failed_at(path);
+    }
+    return Status::success();
   };
   return output;
 }

@@ -126,7 +126,9 @@ Status LineReader::fill() {
     return Status(Code::kUnavailable, name_ + ": " + std::strerror(errno));
   }
   ended_ = got == 0;
-  end_ += end_ < 0 ? 0 : got;
+  if (end_ >= 0) {
+    end_ += got;
+  }
   return Status::success();
 }
 
@@ -235,10 +237,16 @@ class LineSource final : public Source {
   bool is_ready() const override { return reader_->is_ready(); }
   bool may_block() const override { return true; }
   std::vector<std::string> missing_columns() const override {
-    return decoder_ ? decoder_->missing_columns() : std::vector<std::string>();
+    if (!decoder_) {
+      return {};
+    }
+    return decoder_->missing_columns();
   }
   std::vector<SkippedLine> take_skipped() override {
-    return decoder_ ? decoder_->take_skipped() : std::vector<SkippedLine>();
+    if (!decoder_) {
+      return {};
+    }
+    return decoder_->take_skipped();
   }
   uint64_t skipped() const override {
     return skipped_before_ + (decoder_ ? decoder_->skipped_lines() : 0);

@@ -60,7 +60,10 @@ struct Form {
 };
 
 Form form_of(const kernel::Table& table, const kernel::Column& column, const std::string& value) {
-  const std::string form = has_timestamps(column) ? timestamps_of(table) : "";
+  std::string form;
+  if (has_timestamps(column)) {
+    form = timestamps_of(table);
+  }
   const std::string cast = "::" + column.type;
   if (form.empty() || form == "text") {
     return {column.type, value + cast};
@@ -115,7 +118,13 @@ kernel::Table sparing_deletions(kernel::Table table) {
 
 std::string timestamps_of(const kernel::Table& table) {
   const std::string form = option(table, "timestamps");
-  return !form.empty() ? form : option(table, "connector") == "generator" ? "text" : "zoned";
+  if (!form.empty()) {
+    return form;
+  }
+  if (option(table, "connector") == "generator") {
+    return "text";
+  }
+  return "zoned";
 }
 
 std::vector<kernel::Column> read_columns(const kernel::Table& table) {
@@ -132,8 +141,10 @@ std::string read_query(const kernel::Table& table, const std::vector<std::string
   std::string columns;
   auto value = values.begin();
   for (const kernel::Column& column : read_table(table).columns) {
-    columns += (columns.empty() ? "" : ", ") +
-               (value->empty() ? "NULL::" + column.type : form_of(table, column, *value).value) +
+    if (!columns.empty()) {
+      columns += ", ";
+    }
+    columns += (value->empty() ? "NULL::" + column.type : form_of(table, column, *value).value) +
                " AS " + stream::quoted(column.name);
     ++value;
   }
@@ -151,7 +162,10 @@ std::string table_query(const kernel::Table& table, const std::string& from) {
               literal("the key " + column.name + " is missing or NULL") + ") ELSE " + value +
               " END AS " + value;
     }
-    columns += (columns.empty() ? "" : ", ") + value;
+    if (!columns.empty()) {
+      columns += ", ";
+    }
+    columns += value;
   }
   const std::string watermark = option(table, "watermark");
   return "SELECT *, CAST(" + (watermark.empty() ? "NULL" : watermark) +
@@ -162,7 +176,10 @@ std::string table_query(const kernel::Table& table, const std::string& from) {
 std::string generated_rows(const kernel::Table& table) {
   std::string names;
   for (const kernel::Column& column : read_table(table).columns) {
-    names += (names.empty() ? "" : ", ") + stream::quoted(column.name);
+    if (!names.empty()) {
+      names += ", ";
+    }
+    names += stream::quoted(column.name);
   }
   return "(SELECT " + option(table, "values") + " FROM edge) AS " + stream::quoted(table.name) +
          "(" + names + ")";

@@ -198,7 +198,10 @@ Result<std::unique_ptr<Sink>> make_table_sink(kernel::Engine& engine,
       break;
     }
     names.push_back(column.name);
-    list += (list.empty() ? "" : ", ") + numbered.back().name + "::VARCHAR";
+    if (!list.empty()) {
+      list += ", ";
+    }
+    list += numbered.back().name + "::VARCHAR";
   }
   auto texts = engine.compile(numbered, "SELECT " + list + " FROM edge");
   RETURN_IF_ERROR(texts);

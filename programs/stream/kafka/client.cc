@@ -122,10 +122,13 @@ Status failure(const kernel::Table& table, rd_kafka_resp_err_t error, std::strin
   const auto is_one_of = [error](const auto& errors) {
     return std::find(std::begin(errors), std::end(errors), error) != std::end(errors);
   };
-  return {is_one_of(kForGood)   ? Code::kInvalidArgument
-          : is_one_of(kUnknown) ? Code::kTimeout
-                                : Code::kUnavailable,
-          "table " + table.name + ", topic " + topic_of(table) + ": " + std::string(text)};
+  Code code = Code::kUnavailable;
+  if (is_one_of(kForGood)) {
+    code = Code::kInvalidArgument;
+  } else if (is_one_of(kUnknown)) {
+    code = Code::kTimeout;
+  }
+  return {code, "table " + table.name + ", topic " + topic_of(table) + ": " + std::string(text)};
 }
 
 }  // namespace quorate::stream::kafka

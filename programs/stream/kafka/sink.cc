@@ -91,7 +91,10 @@ Offsets offsets_of(const kernel::Table& table, uint64_t offset) {
 // Decodes a record's key or value. An empty input means NULL, and yields a view whose data() is
 // null. Any other input starts with a "not NULL" marker byte, which is removed.
 std::string_view unmarked(std::string_view marked) {
-  return marked.empty() ? std::string_view() : marked.substr(1);
+  if (marked.empty()) {
+    return {};
+  }
+  return marked.substr(1);
 }
 
 // Queues the records in the producer, which sends them asynchronously.
@@ -158,9 +161,10 @@ Status Transactions::repeat(const Call& call) const {
     std::this_thread::sleep_for(kPauseBetweenTries);
     error.reset(call());
   }
-  return error == nullptr ? Status::success()
-                          : failure(table_, rd_kafka_error_code(error.get()),
-                                    rd_kafka_error_string(error.get()));
+  if (error != nullptr) {
+    return failure(table_, rd_kafka_error_code(error.get()), rd_kafka_error_string(error.get()));
+  }
+  return Status::success();
 }
 
 Status Transactions::open() {
@@ -185,7 +189,10 @@ Result<uint64_t> Transactions::committed() const {
     const rd_kafka_resp_err_t why = error != RD_KAFKA_RESP_ERR_NO_ERROR ? error : found.err;
     return failure(table_, why, rd_kafka_err2str(why));
   }
-  return found.offset < 0 ? 0 : static_cast<uint64_t>(found.offset);
+  if (found.offset < 0) {
+    return 0;
+  }
+  return static_cast<uint64_t>(found.offset);
 }
 
 Status Transactions::commit(const Part& part) {
@@ -333,7 +340,12 @@ class KafkaSink final : public Sink {
       return transactions_.put({records, end});
     });
   }
-  Status await_send() { return sending_.valid() ? sending_.get() : Status::success(); }
+  Status await_send() {
+    if (!sending_.valid()) {
+      return Status::success();
+    }
+    return sending_.get();
+  }
 
   const kernel::Table table_;
   const kernel::Chain encode_;
@@ -352,7 +364,9 @@ class AtLeastOnceSink final : public Sink {
       : table_(std::move(table)), encode_(std::move(encode)) {}
 
   Status push(size_t, Batch& batch) override {
-    RETURN_IF_ERROR(producer_ == nullptr ? open() : Status::success());
+    if (producer_ == nullptr) {
+      RETURN_IF_ERROR(open());
+    }
     return encode_.push(batch, [this](Batch& rows) {
       std::vector<std::string_view> keys;
       rows.each_text(0, [&keys](std::string_view key) { keys.push_back(key); });
@@ -366,8 +380,10 @@ class AtLeastOnceSink final : public Sink {
     if (producer_ != nullptr) {
       (void)rd_kafka_poll(producer_.get(), 0);
     }
-    return error_ == RD_KAFKA_RESP_ERR_NO_ERROR ? Status::success()
-                                                : failure(table_, error_, rd_kafka_err2str(error_));
+    if (error_ != RD_KAFKA_RESP_ERR_NO_ERROR) {
+      return failure(table_, error_, rd_kafka_err2str(error_));
+    }
+    return Status::success();
   }
 
   Status finish() override {
@@ -410,7 +426,9 @@ class AtLeastOnceSink final : public Sink {
   }
 
   void note(rd_kafka_resp_err_t error) {
-    error_ = error_ == RD_KAFKA_RESP_ERR_NO_ERROR ? error : error_;
+    if (error_ == RD_KAFKA_RESP_ERR_NO_ERROR) {
+      error_ = error;
+    }
   }
 
   const kernel::Table table_;

@@ -195,10 +195,16 @@ class KafkaSource final : public Source {
     return active;
   }
   std::vector<std::string> missing_columns() const override {
-    return decoder_ ? decoder_->missing_columns() : std::vector<std::string>();
+    if (!decoder_) {
+      return {};
+    }
+    return decoder_->missing_columns();
   }
   std::vector<SkippedLine> take_skipped() override {
-    return decoder_ ? decoder_->take_skipped() : std::vector<SkippedLine>();
+    if (!decoder_) {
+      return {};
+    }
+    return decoder_->take_skipped();
   }
   uint64_t skipped() const override {
     return skipped_before_ + (decoder_ ? decoder_->skipped_lines() : 0);
@@ -244,7 +250,9 @@ class KafkaSource final : public Source {
     const uint64_t skipped = reader.varint();
     // `skipped` counts the malformed messages that the job has ignored. All reader threads get all
     // saved positions, so only thread 0 restores the count, or it would be multiplied.
-    skipped_before_ += share_.index == 0 ? skipped : 0;
+    if (share_.index == 0) {
+      skipped_before_ += skipped;
+    }
     for (size_t left = reader.count(25); left > 0; --left) {
       const auto id = static_cast<int32_t>(reader.varint());
       Progress partition;
@@ -255,9 +263,10 @@ class KafkaSource final : public Source {
         partitions_.insert_or_assign(id, partition);
       }
     }
-    return reader.done() ? Status::success()
-                         : Status(Code::kCorrupted,
-                                  "the position in topic " + topic_of(table_) + " is damaged");
+    if (!reader.done()) {
+      return Status(Code::kCorrupted, "the position in topic " + topic_of(table_) + " is damaged");
+    }
+    return Status::success();
   }
 
  private:
@@ -272,9 +281,10 @@ class KafkaSource final : public Source {
     const bool is_known =
         rd_kafka_get_watermark_offsets(client_.get(), topic_of(table_).c_str(), id, &first, &end) ==
         RD_KAFKA_RESP_ERR_NO_ERROR;
-    return is_known && partition.next >= 0 && end > partition.next
-               ? static_cast<uint64_t>(end - partition.next)
-               : 0;
+    if (!is_known || partition.next < 0 || end <= partition.next) {
+      return 0;
+    }
+    return static_cast<uint64_t>(end - partition.next);
   }
   // Returns true if the partition is idle, and so should no longer hold back the watermark. A
   // partition is idle if no message has arrived for the duration idle_ although the brokers were
@@ -317,7 +327,9 @@ class KafkaSource final : public Source {
     const rd_kafka_metadata_t* found = nullptr;
     rd_kafka_resp_err_t error = rd_kafka_metadata(client_.get(), 0, topic_.get(), &found, timeout);
     if (error != RD_KAFKA_RESP_ERR_NO_ERROR) {
-      next_discovery_at_ += is_missing_ ? Clock::duration() : kDiscoveryInterval;
+      if (!is_missing_) {
+        next_discovery_at_ += kDiscoveryInterval;
+      }
       return failure(table_, error,
                      "no broker of " + option(table_, "brokers") + " responds (" +
                          rd_kafka_err2str(error) + ")");
@@ -365,10 +377,13 @@ class KafkaSource final : public Source {
     rd_kafka_topic_partition_list_add(asked.get(), topic_of(table_).c_str(), id)->offset = place;
     rd_kafka_resp_err_t error = rd_kafka_offsets_for_times(client_.get(), asked.get(), timeout);
     const rd_kafka_topic_partition_t& found = asked->elems[0];
-    error = error == RD_KAFKA_RESP_ERR_NO_ERROR ? found.err : error;
-    return error == RD_KAFKA_RESP_ERR_NO_ERROR
-               ? Result<int64_t>(found.offset)
-               : Result<int64_t>(failure(table_, error, rd_kafka_err2str(error)));
+    if (error == RD_KAFKA_RESP_ERR_NO_ERROR) {
+      error = found.err;
+    }
+    if (error != RD_KAFKA_RESP_ERR_NO_ERROR) {
+      return failure(table_, error, rd_kafka_err2str(error));
+    }
+    return found.offset;
   }
 
   // Checks whether the brokers are reachable, to distinguish an idle partition from an outage.
@@ -391,7 +406,9 @@ class KafkaSource final : public Source {
     }
     asked_at_ = now;
     auto asked = partitions_.upper_bound(last_asked_);
-    asked = asked == partitions_.end() ? partitions_.begin() : asked;
+    if (asked == partitions_.end()) {
+      asked = partitions_.begin();
+    }
     last_asked_ = asked->first;
     answer_ = std::async(std::launch::async, [this, id = last_asked_] {
       return offset_of(id, RD_KAFKA_OFFSET_END, kSlowAnswerMillis).ok();

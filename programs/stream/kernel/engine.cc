@@ -166,8 +166,10 @@ duckdb::LogicalType take_computed(duckdb::ClientContext& context, const duckdb::
     throw duckdb::BinderException("this name is reserved for message metadata");
   }
   const duckdb::ParsedExpression& expression = column.GeneratedExpression();
-  const std::string type =
-      column.Type().id() == duckdb::LogicalTypeId::ANY ? "" : column.Type().ToString();
+  std::string type;
+  if (column.Type().id() != duckdb::LogicalTypeId::ANY) {
+    type = column.Type().ToString();
+  }
   if (is_arrival(expression)) {
     if (!table.arrival.empty() ||
         !(type.empty() || duckdb::StringUtil::CIEquals(type, "TIMESTAMP") ||
@@ -203,7 +205,11 @@ std::string event_time_of(duckdb::ClientContext& context, const Table& table) {
     duckdb::ParsedExpressionIterator::VisitExpression<duckdb::ColumnRefExpression>(
         *expression, [&](const duckdb::ColumnRefExpression& column) {
           const auto& parts = column.ColumnNames();
-          name = parts.size() == 1 ? parts[0].GetIdentifierName() : column.ToString();
+          if (parts.size() == 1) {
+            name = parts[0].GetIdentifierName();
+          } else {
+            name = column.ToString();
+          }
         });
   }
   const auto found =
@@ -266,10 +272,12 @@ void take_declaration(duckdb::ClientContext& context, duckdb::CreateTableInfo& i
   duckdb::ColumnList plain;
   for (const auto& column : info.columns.Logical()) {
     try {
-      plain.AddColumn(column.Generated()
-                          ? duckdb::ColumnDefinition(
-                                column.Name(), take_computed(context, info.columns, column, table))
-                          : column.Copy());
+      if (column.Generated()) {
+        plain.AddColumn(duckdb::ColumnDefinition(
+            column.Name(), take_computed(context, info.columns, column, table)));
+      } else {
+        plain.AddColumn(column.Copy());
+      }
     } catch (const std::exception& error) {
       // Rethrow without the error's position, which refers to generated SQL and not to the script.
       throw duckdb::BinderException("table %s, column %s: %s", table.name,
@@ -406,12 +414,16 @@ duckdb::QueryNode* query_in(duckdb::SQLStatement& statement) {
       return query_in(*statement.Cast<duckdb::ExplainStatement>().stmt);
     case duckdb::StatementType::CREATE_STATEMENT: {
       auto& info = *statement.Cast<duckdb::CreateStatement>().info;
-      duckdb::SelectStatement* const select = info.type == duckdb::CatalogType::VIEW_ENTRY
-                                                  ? info.Cast<duckdb::CreateViewInfo>().query.get()
-                                              : info.type == duckdb::CatalogType::TABLE_ENTRY
-                                                  ? info.Cast<duckdb::CreateTableInfo>().query.get()
-                                                  : nullptr;
-      return select == nullptr ? nullptr : select->node.get();
+      duckdb::SelectStatement* select = nullptr;
+      if (info.type == duckdb::CatalogType::VIEW_ENTRY) {
+        select = info.Cast<duckdb::CreateViewInfo>().query.get();
+      } else if (info.type == duckdb::CatalogType::TABLE_ENTRY) {
+        select = info.Cast<duckdb::CreateTableInfo>().query.get();
+      }
+      if (select == nullptr) {
+        return nullptr;
+      }
+      return select->node.get();
     }
     default: return nullptr;
   }
@@ -682,7 +694,10 @@ std::optional<Time> Engine::Body::watermark_delay(const Table& table) {
   const auto plan = this->plan(std::move(parsed[0]), nullptr);
   const bool is_direct = plan->expressions.size() == 1 && stream_of(*plan->children[0], tables);
   const auto shift = is_direct ? shift_of(*plan->expressions[0]) : std::nullopt;
-  return shift ? std::optional(-shift->length) : std::nullopt;
+  if (!shift) {
+    return std::nullopt;
+  }
+  return -shift->length;
 }
 
 void Engine::Body::plan_query(duckdb::unique_ptr<duckdb::SQLStatement> parsed, Statement& statement,
@@ -752,13 +767,17 @@ void Engine::Body::forbid_rounding(duckdb::InsertQueryNode& insert, const Table&
     for (size_t i = 0; i < target.columns.size(); ++i) {
       const duckdb::Identifier name(target.columns[i].name);
       const bool is_listed = place < insert.columns.size() && insert.columns[place] == name;
-      number = is_listed || (is_by_name && column.Name() == name) ? i : number;
+      if (is_listed || (is_by_name && column.Name() == name)) {
+        number = i;
+      }
     }
     const bool rounds =
         number < target.columns.size() && may_round(column.Type(), target.shapes[number]);
     const std::string value = "#" + std::to_string(place + 1);
-    list += (list.empty() ? "" : ", ") +
-            (rounds ? exact_cast(value, column.Type(), target.columns[number]) : value) + " AS " +
+    if (!list.empty()) {
+      list += ", ";
+    }
+    list += (rounds ? exact_cast(value, column.Type(), target.columns[number]) : value) + " AS " +
             duckdb::SQLIdentifier::ToString(column.Name().GetIdentifierName());
     is_needed = is_needed || rounds;
   }
@@ -995,7 +1014,11 @@ std::vector<Statement> Engine::Body::create_view(duckdb::unique_ptr<duckdb::SQLS
 
 void Engine::Body::describe_view(Table& view, const Plan& plan) {
   view.is_view = true;
-  view.event_time = inherited.event_time ? view.columns[*inherited.event_time].name : "";
+  if (inherited.event_time) {
+    view.event_time = view.columns[*inherited.event_time].name;
+  } else {
+    view.event_time = "";
+  }
   view.keep = inherited.keep;
   view.state_ttl = inherited.state_ttl;
   if (plan.is_updating()) {
@@ -1125,7 +1148,10 @@ Status Engine::write_files(const RowFiles& files, const Produce& rows) {
 
 std::vector<bool> Engine::used_columns(const std::string& table) const {
   const auto found = body_->used.find(table);
-  return found == body_->used.end() ? std::vector<bool>() : found->second;
+  if (found == body_->used.end()) {
+    return {};
+  }
+  return found->second;
 }
 
 std::vector<Node> Engine::Body::plan_connector(const std::vector<Column>& columns,
@@ -1135,8 +1161,10 @@ std::vector<Node> Engine::Body::plan_connector(const std::vector<Column>& column
   table.columns = columns;
   std::string list;
   for (const Column& column : columns) {
-    list += (list.empty() ? "" : ", ") + duckdb::SQLIdentifier::ToString(column.name) + " " +
-            column.type;
+    if (!list.empty()) {
+      list += ", ";
+    }
+    list += duckdb::SQLIdentifier::ToString(column.name) + " " + column.type;
   }
   // If the script has a table of the same name, this temporary table shadows the script's table
   // until forget() runs.

@@ -109,7 +109,10 @@ struct Statement {
 
 // Prefixes a runtime error with the position of its statement.
 [[nodiscard]] inline Status error_at(const std::string& place, const Status& status) {
-  return status.ok() ? status : status.saying(place + ": " + status.message());
+  if (!status.ok()) {
+    return status.saying(place + ": " + status.message());
+  }
+  return status;
 }
 
 class Engine {

@@ -92,8 +92,11 @@ char letter_of(const duckdb::LogicalType& type) {
 std::string filled(std::string_view form, const std::vector<std::string>& arguments) {
   std::string text;
   for (size_t at = 0; at < form.size(); ++at) {
-    text += form[at] == '$' ? arguments.at(static_cast<size_t>(form[++at] - '1'))
-                            : std::string(1, form[at]);
+    if (form[at] == '$') {
+      text += arguments.at(static_cast<size_t>(form[++at] - '1'));
+    } else {
+      text += form[at];
+    }
   }
   return text;
 }
@@ -157,13 +160,18 @@ std::string flink_cast(const duckdb::BoundFunctionExpression& cast, const FlinkN
   if (!is_exact || (letters != "di" && whole_digits(child.GetReturnType()) < whole_digits(type))) {
     return cast_in_flink(value, type);
   }
-  return letters[1] == 'i' ? cast_in_flink("TRIM(CAST(" + value + " AS STRING))", type)
-                           : checked_decimal(value, "CAST(" + value + " AS DOUBLE)", type);
+  if (letters[1] == 'i') {
+    return cast_in_flink("TRIM(CAST(" + value + " AS STRING))", type);
+  }
+  return checked_decimal(value, "CAST(" + value + " AS DOUBLE)", type);
 }
 
 std::string flink_operand(const duckdb::Expression& operand, const FlinkNames& names) {
   const std::string value = flink_value(operand, names);
-  return letter_of(operand.GetReturnType()) == 'd' ? flink_comparable(value) : value;
+  if (letter_of(operand.GetReturnType()) == 'd') {
+    return flink_comparable(value);
+  }
+  return value;
 }
 
 std::string flink_comparison(duckdb::ExpressionType type, const duckdb::Expression& left,
@@ -192,7 +200,10 @@ Time floor_length(const std::string& name, const duckdb::BoundFunctionExpression
                          letter_of(call.GetChildren().back()->GetReturnType()) == 't' &&
                          call.GetChildren()[0]->IsFoldable();
   const auto unit = truncates ? kSeconds.find(call.GetChildren()[0]->ToString()) : kSeconds.end();
-  return unit == kSeconds.end() ? 0 : unit->second * 1'000'000;
+  if (unit == kSeconds.end()) {
+    return 0;
+  }
+  return unit->second * 1'000'000;
 }
 
 std::string flink_call(const duckdb::BoundFunctionExpression& call, const FlinkNames& names) {
@@ -205,7 +216,10 @@ std::string flink_call(const duckdb::BoundFunctionExpression& call, const FlinkN
   std::string types;
   for (const auto& child : children) {
     letters += letter_of(child->GetReturnType());
-    types += (types.empty() ? "" : ", ") + child->GetReturnType().ToString();
+    if (!types.empty()) {
+      types += ", ";
+    }
+    types += child->GetReturnType().ToString();
   }
   if (name == "epoch_ms" && letters == "i") {
     return flink_time_of(flink_value(*children[0], names));
@@ -220,9 +234,11 @@ std::string flink_call(const duckdb::BoundFunctionExpression& call, const FlinkN
     }
     std::vector<std::string> arguments;
     for (const auto& child : children) {
-      arguments.push_back(letter_of(child->GetReturnType()) == 'v'
-                              ? flink_interval(flink_length(*child))
-                              : flink_value(*child, names));
+      if (letter_of(child->GetReturnType()) == 'v') {
+        arguments.push_back(flink_interval(flink_length(*child)));
+      } else {
+        arguments.push_back(flink_value(*child, names));
+      }
     }
     const std::string value = filled(known.form, arguments);
     if (letters == "nn" && may_overflow(type)) {

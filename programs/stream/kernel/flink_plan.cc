@@ -160,8 +160,10 @@ FlinkRelation::Call call_in(FlinkRelation& rows, const FlinkAggregate& call) {
       {"count_star", "COUNT("}, {"count", "COUNT("}, {"sum", "SUM("},      {"avg", "AVG("},
       {"min", "MIN("},          {"max", "MAX("},     {"bool_and", "MIN("}, {"bool_or", "MAX("}};
   const bool adds = call.name == "sum" || call.name == "avg";
-  const duckdb::Expression* const value =
-      call.arguments.empty() ? nullptr : call.arguments[0].get();
+  const duckdb::Expression* value = nullptr;
+  if (!call.arguments.empty()) {
+    value = call.arguments[0].get();
+  }
   if (!kFunctions.contains(call.name) || call.arguments.size() > 1 ||
       (adds && !value->GetReturnType().IsNumeric())) {
     refuse_for_flink("the aggregate function " + call.name + "()");
@@ -219,15 +221,22 @@ std::string frame_of(const duckdb::BoundWindowExpression& call, int64_t shift) {
   const std::string unit = is_of_rows ? "ROWS " : "RANGE ";
   if (call.WindowStart() == EXPR_PRECEDING_ROWS && is_of_rows) {
     const auto rows = count_in(*call.StartExpr());
-    return rows && *rows >= shift ? unit + std::to_string(*rows - shift) + " PRECEDING" : "";
+    if (!rows || *rows < shift) {
+      return "";
+    }
+    return unit + std::to_string(*rows - shift) + " PRECEDING";
   }
   if (call.WindowStart() == EXPR_PRECEDING_RANGE && !is_of_rows) {
     const auto range = shift_of(*call.StartExpr());
-    return range && range->length % kFlinkTimeUnit == 0
-               ? unit + flink_interval(-range->length) + " PRECEDING"
-               : "";
+    if (!range || range->length % kFlinkTimeUnit != 0) {
+      return "";
+    }
+    return unit + flink_interval(-range->length) + " PRECEDING";
   }
-  return call.WindowStart() == UNBOUNDED_PRECEDING ? unit + "UNBOUNDED PRECEDING" : "";
+  if (call.WindowStart() != UNBOUNDED_PRECEDING) {
+    return "";
+  }
+  return unit + "UNBOUNDED PRECEDING";
 }
 
 // Joins `rows` with `groups`, by comparing the fields `keys` with the first fields of `groups`.
@@ -409,8 +418,10 @@ class FlinkOver {
                         call_.WindowStart() != UNBOUNDED_PRECEDING});
     // In Flink, a frame must end at the current row. To emulate an end at "n PRECEDING", move the
     // frame forward by n rows, and let each row contribute the value from n rows earlier.
-    const int64_t shift =
-        call_.WindowEnd() == EXPR_PRECEDING_ROWS ? count_in(*call_.EndExpr()).value_or(0) : 0;
+    int64_t shift = 0;
+    if (call_.WindowEnd() == EXPR_PRECEDING_ROWS) {
+      shift = count_in(*call_.EndExpr()).value_or(0);
+    }
     const std::string frame = frame_of(call_, shift);
     if (orders_.empty() && frame == "RANGE UNBOUNDED PRECEDING") {
       FlinkRelation groups = rows_;
@@ -520,7 +531,10 @@ std::string FlinkPlanner::sources_of(const duckdb::LogicalOperator& clause) cons
   std::string names = table ? table->name : "";
   for (const auto& child : clause.children) {
     const std::string more = sources_of(*child);
-    names += (names.empty() || more.empty() ? "" : " and ") + more;
+    if (!names.empty() && !more.empty()) {
+      names += " and ";
+    }
+    names += more;
   }
   return names;
 }
@@ -529,7 +543,10 @@ const duckdb::LogicalOperator* FlinkPlanner::consumer() const {
   const auto found = std::find_if(path_.rbegin(), path_.rend(), [](const auto* one) {
     return one->type != duckdb::LogicalOperatorType::LOGICAL_PROJECTION;
   });
-  return found == path_.rend() ? nullptr : *found;
+  if (found == path_.rend()) {
+    return nullptr;
+  }
+  return *found;
 }
 
 FlinkRelation FlinkPlanner::translate(duckdb::LogicalOperator& clause) {
@@ -686,9 +703,13 @@ FlinkRelation FlinkPlanner::unnest(duckdb::LogicalOperator& clause) {
     values.push_back(value_in(rows.fields, *elements->GetChildren()[i]));
   }
   if (values.empty()) {
-    refuse_for_flink(hop ? "a hop() with this many slides per window, over rows that an earlier "
-                           "operator has buffered"
-                         : "unnest() of " + list.ToString());
+    if (hop) {
+      refuse_for_flink(
+          "a hop() with this many slides per window, over rows that an earlier "
+          "operator has buffered");
+    } else {
+      refuse_for_flink("unnest() of " + list.ToString());
+    }
   }
   std::vector<FlinkRelation> copies(values.size(), rows);
   for (size_t i = 0; i < values.size(); ++i) {
@@ -707,10 +728,12 @@ FlinkRelation FlinkPlanner::aggregate(duckdb::LogicalAggregate& clause) {
   for (const auto& expression : clause.expressions) {
     const auto& call = expression->Cast<duckdb::BoundAggregateExpression>();
     const std::string name = call.Function().GetName().GetIdentifierName();
-    calls.push_back(name == "string_agg"
-                        ? concatenation_in(rows, call)
-                        : call_in(rows, {name, call.GetChildren(), call.GetFilter().get(),
-                                         call.GetReturnType(), call.IsDistinct()}));
+    if (name == "string_agg") {
+      calls.push_back(concatenation_in(rows, call));
+    } else {
+      calls.push_back(call_in(rows, {name, call.GetChildren(), call.GetFilter().get(),
+                                     call.GetReturnType(), call.IsDistinct()}));
+    }
   }
   if (calls.empty() && clause.groups.empty()) {
     refuse_for_flink("an aggregation whose result is not used");
@@ -736,7 +759,11 @@ FlinkRelation FlinkPlanner::aggregate(duckdb::LogicalAggregate& clause) {
       }
     }
   }
-  rows = sets.size() == 1 ? sets.front() : FlinkRelation::unite(std::move(sets));
+  if (sets.size() == 1) {
+    rows = sets.front();
+  } else {
+    rows = FlinkRelation::unite(std::move(sets));
+  }
   if (std::ranges::count(calls, std::string("LISTAGG("), &FlinkRelation::Call::function) > 0) {
     rows.note_arbitrary("string_agg() over " + sources_of(clause));
   }
@@ -1147,8 +1174,10 @@ duckdb::unique_ptr<duckdb::Expression> condition_of(const duckdb::LogicalOperato
       keys.push_back((side == 0 ? condition.GetLHS() : condition.GetRHS()).Copy());
     }
   }
-  return all.empty() ? constant(duckdb::Value(true))
-                     : duckdb::JoinCondition::CreateExpression(std::move(all));
+  if (all.empty()) {
+    return constant(duckdb::Value(true));
+  }
+  return duckdb::JoinCondition::CreateExpression(std::move(all));
 }
 
 // Translates a join between a stream and an ordinary table. `side` says which input is the stream.
@@ -1197,15 +1226,20 @@ FlinkRelation FlinkPlanner::look_up(duckdb::LogicalOperator& clause, size_t side
     FlinkRelation& copy = copies[i];
     const std::string number = copy.add("CASE" + parts[i] + " ELSE " + none + " END", "INT").name;
     const bool pads = i == 0 && type != duckdb::JoinType::INNER;
-    copy.filter(pads && parts.size() == 1
-                    ? "TRUE"
-                    : number + " < " + none + (pads ? " OR " + any + " IS NOT TRUE" : ""));
+    if (pads && parts.size() == 1) {
+      copy.filter("TRUE");
+    } else {
+      copy.filter(number + " < " + none + (pads ? " OR " + any + " IS NOT TRUE" : ""));
+    }
     copy.fields.pop_back();
     table.add_row(copy, number);
     std::ranges::rotate(copy.fields,
                         copy.fields.begin() + (side == 0 ? 0 : std::ssize(rows.fields)));
   }
-  return copies.size() == 1 ? copies.front() : FlinkRelation::unite(std::move(copies));
+  if (copies.size() == 1) {
+    return copies.front();
+  }
+  return FlinkRelation::unite(std::move(copies));
 }
 
 // Emulates an ASOF join: it sorts the union of both inputs by time, and gives each left row the

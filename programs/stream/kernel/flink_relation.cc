@@ -16,7 +16,10 @@ using FlinkRole = FlinkField::Role;
 constexpr Time kFlinkForever = Time{36'500} * 86'400 * 1'000'000;
 
 void add_item(std::string& list, const std::string& item) {
-  list += (list.empty() || item.empty() ? "" : ", ") + item;
+  if (!list.empty() && !item.empty()) {
+    list += ", ";
+  }
+  list += item;
 }
 
 // Returns the distinct field names, separated by commas. If `is_by_window` is true, the window's
@@ -33,16 +36,20 @@ std::string flink_list(const FlinkFields& fields, bool is_by_window = false) {
 }
 
 std::string partition_by(const std::string& list) {
-  return list.empty() ? "" : "PARTITION BY " + list;
+  if (list.empty()) {
+    return "";
+  }
+  return "PARTITION BY " + list;
 }
 
 // Returns the SQL for an aggregate call. AVG is written as SUM / COUNT, because Flink's AVG rounds
 // the result to the type of its argument.
 std::string flink_result(const FlinkRelation::Call& call, const std::string& window = "") {
   const std::string text = call.function + call.argument.name + call.rest + ")" + window;
-  return text.starts_with("AVG")
-             ? "CAST(SUM" + text.substr(3) + " AS DOUBLE) / COUNT" + text.substr(3)
-             : "CAST(" + text + " AS " + call.type + ")";
+  if (text.starts_with("AVG")) {
+    return "CAST(SUM" + text.substr(3) + " AS DOUBLE) / COUNT" + text.substr(3);
+  }
+  return "CAST(" + text + " AS " + call.type + ")";
 }
 
 Time floor_millis(Time time) {
@@ -125,7 +132,10 @@ void FlinkRelation::filter(const std::string& condition) {
 // its distance from Flink's window_time column, which is one millisecond before the window's end.
 FlinkField FlinkRelation::add_bound(FlinkRole role) {
   const bool is_end = role == FlinkRole::kEnd;
-  const std::string shift = window_->shift == 0 ? "" : " + " + flink_interval(window_->shift);
+  std::string shift;
+  if (window_->shift != 0) {
+    shift = " + " + flink_interval(window_->shift);
+  }
   (void)add("CAST(" + (is_end ? window_->end : window_->begin) + shift + " AS TIMESTAMP(6))",
             "TIMESTAMP(6)");
   FlinkField& field = fields.back();
@@ -147,14 +157,21 @@ void FlinkRelation::add_window(const FlinkField& time, Time size, Time slide,
   if (slide > 0 && time.offset % slide != 0) {
     call += ", " + flink_interval((slide - time.offset % slide) % slide);
   }
-  call = (slide == 0 ? "SESSION" : slide < size ? "HOP" : "TUMBLE") + call + ")";
-  select_ = "SELECT * FROM TABLE(" + call + ")";
+  std::string function = "TUMBLE";
+  if (slide == 0) {
+    function = "SESSION";
+  } else if (slide < size) {
+    function = "HOP";
+  }
+  select_ = "SELECT * FROM TABLE(" + function + call + "))";
   window_ = {size, slide, time.offset, "window_start", "window_end", "window_time"};
   for (FlinkField& field : fields) {
     field.role = key && field.name == key->name ? FlinkRole::kSessionKey : FlinkRole::kPlain;
     // A session window (slide == 0) emits its rows only when the session closes. Their event times
     // are behind the watermark by then, so later operators cannot use them as event times.
-    field.rowtime = slide == 0 ? "" : field.rowtime;
+    if (slide == 0) {
+      field.rowtime = "";
+    }
   }
   rename();
   (void)add_bound(FlinkRole::kBegin);
@@ -339,7 +356,9 @@ void FlinkRelation::over(const std::vector<Call>& calls, const FlinkFields& part
   // OVER delays each row until the watermark passes `time`. Other event time columns may be behind
   // the watermark by then, so they are no longer usable.
   for (FlinkField& field : fields) {
-    field.rowtime = field.rowtime == time.rowtime ? field.rowtime : "";
+    if (field.rowtime != time.rowtime) {
+      field.rowtime = "";
+    }
   }
   for (const Call& call : calls) {
     (void)add(flink_result(call, window), call.type);
@@ -427,22 +446,27 @@ void FlinkRelation::join(FlinkRelation right, Join join) {
 
 void FlinkRelation::join_rows(FlinkRelation& right, const Join& join, bool is_by_window) {
   for (FlinkRelation* const side : {this, &right}) {
-    const size_t time = !join.interval ? 0
-                        : side == this ? join.interval->left
-                                       : join.interval->right;
+    size_t time = 0;
+    if (join.interval) {
+      time = side == this ? join.interval->left : join.interval->right;
+    }
     const FlinkFields before = side->fields;
     side->forget_rowtimes();
     for (size_t i = 0; join.interval && i < before.size(); ++i) {
-      side->fields[i] = before[i].rowtime == before[time].rowtime ? before[i] : side->fields[i];
+      if (before[i].rowtime == before[time].rowtime) {
+        side->fields[i] = before[i];
+      }
     }
     if (!is_by_window) {
       side->forget_window();
     }
     side->rename();
   }
-  std::string on = !is_by_window ? "TRUE"
-                                 : window_->begin + " = " + right.window_->begin + " AND " +
-                                       window_->end + " = " + right.window_->end;
+  std::string on = "TRUE";
+  if (is_by_window) {
+    on = window_->begin + " = " + right.window_->begin + " AND " + window_->end + " = " +
+         right.window_->end;
+  }
   for (const Equality& key : join.keys) {
     on += " AND " + fields[key.left].name + (key.matches_null ? " IS NOT DISTINCT FROM " : " = ") +
           right.fields[key.right].name;
@@ -461,7 +485,9 @@ void FlinkRelation::join_rows(FlinkRelation& right, const Join& join, bool is_by
   }
   window_ = window;
   fields.insert(fields.end(), right.fields.begin(), right.fields.end());
-  on += join.condition ? join.condition(fields) : "";
+  if (join.condition) {
+    on += join.condition(fields);
+  }
   select_ = "SELECT *" + from() + " " + join.type + " JOIN (" + right.select_ + ") ON " + on;
 }
 
@@ -477,11 +503,17 @@ FlinkRelation FlinkRelation::unite(std::vector<FlinkRelation> inputs) {
     for (size_t i = 0; i < all.fields.size(); ++i) {
       FlinkField& field = all.fields[i];
       const FlinkField& other = input.fields[i];
-      field.role = field.role == other.role ? field.role : FlinkRole::kPlain;
+      if (field.role != other.role) {
+        field.role = FlinkRole::kPlain;
+      }
       field.is_comparable &= other.is_comparable;
       const bool is_same = !other.rowtime.empty() && field.offset == other.offset;
-      field.rowtime = is_same ? field.rowtime : "";
-      field.keep = is_same && field.keep == other.keep ? field.keep : 0;
+      if (!is_same) {
+        field.rowtime = "";
+      }
+      if (!is_same || field.keep != other.keep) {
+        field.keep = 0;
+      }
     }
   }
   for (FlinkField& field : all.fields) {

@@ -32,9 +32,11 @@ std::string flink_interval(Time length) {
                       "INTERVAL '%s%lld %02lld:%02lld:%02lld.%03lld' DAY(3) TO SECOND(3)", sign,
                       days % 1'000, millis / 3'600'000 % 24, millis / 60'000 % 60,
                       millis / 1'000 % 60, millis % 1'000);
-  return days < 1'000 ? text
-                      : "(INTERVAL '500' DAY(3) * " + (sign + std::to_string(days / 1'000 * 2)) +
-                            " + " + text + ")";
+  if (days < 1'000) {
+    return text;
+  }
+  return "(INTERVAL '500' DAY(3) * " + (sign + std::to_string(days / 1'000 * 2)) + " + " + text +
+         ")";
 }
 
 // Flink has no function that raises an error. Instead, the message is cast to INT: that fails, and
@@ -60,7 +62,13 @@ std::string flink_type(const std::string& type) {
       {"TIMESTAMP", "TIMESTAMP(6)"}};
   const auto found = kTypes.find(type);
   const bool is_decimal = type.starts_with("DECIMAL(") && type.ends_with(')');
-  return found != kTypes.end() ? found->second : is_decimal ? type : "";
+  if (found != kTypes.end()) {
+    return found->second;
+  }
+  if (is_decimal) {
+    return type;
+  }
+  return "";
 }
 
 }  // namespace quorate::stream::kernel

@@ -31,13 +31,21 @@ size_t dollar_length(std::string_view text) {
     return 0;
   }
   const auto end = std::find_if_not(text.begin() + 1, text.end(), is_in_word);
-  return end != text.end() && *end == '$' ? static_cast<size_t>(end - text.begin()) + 1 : 0;
+  if (end == text.end() || *end != '$') {
+    return 0;
+  }
+  return static_cast<size_t>(end - text.begin()) + 1;
 }
 
 size_t comment_length(std::string_view text) {
   size_t at = 2;
   for (int depth = 1; depth > 0 && at < text.size();) {  // comments can nest
-    const int step = text.substr(at, 2) == "/*" ? 1 : text.substr(at, 2) == "*/" ? -1 : 0;
+    int step = 0;
+    if (text.substr(at, 2) == "/*") {
+      step = 1;
+    } else if (text.substr(at, 2) == "*/") {
+      step = -1;
+    }
     depth += step;
     at += step == 0 ? 1 : 2;
   }
@@ -65,7 +73,9 @@ size_t token_length(std::string_view text) {
   size_t at = 1;
   if (is_word(text.substr(0, 2), "e'")) {  // a string literal with backslash escapes
     for (at = 2; at < text.size() && text[at] != '\''; ++at) {
-      at += text[at] == '\\' ? 1 : 0;
+      if (text[at] == '\\') {
+        ++at;
+      }
     }
     return std::min(at + 1, text.size());
   }
@@ -142,9 +152,11 @@ class FunctionParser {
       const std::string name = lower_case(next());
       expect(consume("="));
       const Token value = next();
-      text_.function.options[name] = value.starts_with('\'')
-                                         ? std::string(value.substr(1, value.size() - 2))
-                                         : lower_case(value);
+      if (value.starts_with('\'')) {
+        text_.function.options[name] = std::string(value.substr(1, value.size() - 2));
+      } else {
+        text_.function.options[name] = lower_case(value);
+      }
     } while (consume(","));
     expect(consume(")"));
   }
@@ -157,7 +169,11 @@ class FunctionParser {
       return is_next(end) && !(end == "with" && rest_.size() > 1 && is_word(rest_[1], "time"));
     };
     for (int depth = 0; !rest_.empty() && (depth > 0 || std::ranges::none_of(ends, is_end));) {
-      depth += is_next("(") ? 1 : is_next(")") ? -1 : 0;
+      if (is_next("(")) {
+        ++depth;
+      } else if (is_next(")")) {
+        --depth;
+      }
       const Token token = next();
       const bool touches = !rest_.empty() && rest_.front().data() == token.data() + token.size();
       text.append(token).append(touches ? "" : " ");
@@ -241,7 +257,9 @@ void mark_temporal_joins(std::string& script) {
     for (; is_at(end, ".") && end + 1 < tokens.size(); end += 2) {
       column += "." + std::string(tokens[end + 1]);
     }
-    end += is_at(end, "as") ? 1 : 0;
+    if (is_at(end, "as")) {
+      ++end;
+    }
     const std::string alias(is_at(end + 1, "on") ? tokens[end++] : "");
     const auto begin = static_cast<size_t>(tokens[i].data() - original.data());
     if (!is_at(end, "on")) {

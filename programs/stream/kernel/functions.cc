@@ -84,7 +84,11 @@ Positions write_nulls(const duckdb::UnifiedVectorFormat& format, const Positions
       valid.push_back(index);
     }
   }
-  out += valid.size() == rows.size() ? std::string(1, '\0') : '\1' + marks;
+  if (valid.size() == rows.size()) {
+    out += '\0';
+  } else {
+    out += '\1' + marks;
+  }
   return valid;
 }
 

@@ -89,9 +89,11 @@ Status visit_results(const Aggregation& aggregation, StateTable& table, const Vi
   const auto rows = chunk_of(result_types(aggregation));
   table.scan(aggregation.results, [&](DataChunk& keys, DataChunk& values) {
     for (idx_t column = 0; column < rows->ColumnCount(); ++column) {
-      rows->data[column].Reference(column < keys.ColumnCount()
-                                       ? keys.data[column]
-                                       : values.data[column - keys.ColumnCount()]);
+      if (column < keys.ColumnCount()) {
+        rows->data[column].Reference(keys.data[column]);
+      } else {
+        rows->data[column].Reference(values.data[column - keys.ColumnCount()]);
+      }
     }
     rows->SetCardinalityUnsafe(keys.size());
     Batch batch(*rows);
@@ -138,7 +140,10 @@ void select_rows(const duckdb::BoundAggregateExpression& function, DataChunk& ar
 std::string key_of(const Aggregation& aggregation, const Batch& batch, size_t row) {
   std::string text;
   for (idx_t column = 0; column < aggregation.keys.size() && !aggregation.without_keys; ++column) {
-    text += (column == 0 ? "" : ", ") + batch.chunk().GetValue(column, row).ToString();
+    if (column != 0) {
+      text += ", ";
+    }
+    text += batch.chunk().GetValue(column, row).ToString();
   }
   return text;
 }
@@ -194,7 +199,9 @@ size_t Groups::rows() const {
 size_t Groups::Tables::rows() const {
   size_t rows = main->rows();
   for (const auto& table : distinct) {
-    rows += table ? table->rows() : 0;
+    if (table) {
+      rows += table->rows();
+    }
   }
   return rows;
 }
@@ -209,7 +216,9 @@ size_t Groups::bytes() const {
 size_t Groups::Tables::bytes() const {
   size_t bytes = main->bytes();
   for (const auto& table : distinct) {
-    bytes += table ? table->bytes() : 0;
+    if (table) {
+      bytes += table->bytes();
+    }
   }
   return bytes;
 }
@@ -302,9 +311,11 @@ Status Groups::push(Batch& batch) {
       const auto rows = chunk_of(distinct_keys(*aggregation_, i));
       const size_t first = first_argument(*aggregation_, i);
       for (size_t column = 0; column < rows->ColumnCount(); ++column) {
-        rows->data[column].Reference(column < keys->ColumnCount()
-                                         ? keys->data[column]
-                                         : arguments->data[first + column - keys->ColumnCount()]);
+        if (column < keys->ColumnCount()) {
+          rows->data[column].Reference(keys->data[column]);
+        } else {
+          rows->data[column].Reference(arguments->data[first + column - keys->ColumnCount()]);
+        }
       }
       rows->SetCardinalityUnsafe(keys->size());
       select_rows(*aggregation_->functions[i], *arguments, *rows);
@@ -457,7 +468,10 @@ Status Groups::finish(const Visit& visit) {
     const std::lock_guard lock(saved_->mutex);
     result = visit_results(*aggregation_, complete(nullptr), visit);
   });
-  return result.ok() ? scan : result;
+  if (!result.ok()) {
+    return result;
+  }
+  return scan;
 }
 
 Status Groups::drain(const Select& select, const Visit& visit) {
@@ -466,7 +480,10 @@ Status Groups::drain(const Select& select, const Visit& visit) {
     const std::lock_guard lock(saved_->mutex);
     result = visit_states(complete(select), visit);
   });
-  return result.ok() ? scan : result;
+  if (!result.ok()) {
+    return result;
+  }
+  return scan;
 }
 
 Status merge_states(const Aggregation& aggregation, const Produce& states_in_order,
@@ -477,10 +494,17 @@ Status merge_states(const Aggregation& aggregation, const Produce& states_in_ord
     table->expect(kBatchRowsMax);
     result = states_in_order(
         [&](Batch& rows) { return guarded([&] { table->combine(rows.chunk()); }); });
-    result = result.ok() ? visit_results(aggregation, *table, results) : result;
-    result = result.ok() ? visit_states(*table, states) : result;
+    if (result.ok()) {
+      result = visit_results(aggregation, *table, results);
+    }
+    if (result.ok()) {
+      result = visit_states(*table, states);
+    }
   });
-  return result.ok() ? run : result;
+  if (!result.ok()) {
+    return result;
+  }
+  return run;
 }
 
 std::vector<RowFormat> formats_of(const Aggregation& aggregation) {

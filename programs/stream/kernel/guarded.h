@@ -43,9 +43,10 @@ template <class Function>
     return Status::success();
   } catch (const std::exception& error) {
     const duckdb::ErrorData data(error);
-    return data.Type() == duckdb::ExceptionType::OUT_OF_MEMORY
-               ? no_memory()
-               : Status(code_of(data), data.RawMessage());
+    if (data.Type() == duckdb::ExceptionType::OUT_OF_MEMORY) {
+      return no_memory();
+    }
+    return Status(code_of(data), data.RawMessage());
   }
 }
 

@@ -16,7 +16,10 @@ template <class Expressions>
 std::string list_of(const Expressions& expressions) {
   std::string text;
   for (const auto& expression : expressions) {
-    text += (text.empty() ? "" : ", ") + expression->ToString();
+    if (!text.empty()) {
+      text += ", ";
+    }
+    text += expression->ToString();
   }
   return text;
 }
@@ -280,18 +283,24 @@ std::optional<Planner::Flow> Planner::make(LogicalOperator& clause) {
       return project(clause.Cast<duckdb::LogicalProjection>(), first->second);
     case LOGICAL_UNNEST: {
       auto flow = panes(clause.Cast<duckdb::LogicalUnnest>(), first->second);
-      return flow ? flow : lookup(clause, "unnest " + list_of(clause.expressions));
+      if (flow) {
+        return flow;
+      }
+      return lookup(clause, "unnest " + list_of(clause.expressions));
     }
     case LOGICAL_AGGREGATE_AND_GROUP_BY:
       return aggregate(clause.Cast<duckdb::LogicalAggregate>(), first->second);
     case LOGICAL_UNION: return unite(clause.Cast<duckdb::LogicalSetOperation>());
     case LOGICAL_DELIM_JOIN:
-      return inputs.size() == 1 && is_linear(clause, 0)
-                 ? std::optional(lookup(clause, text_of_join(clause)))
-                 : std::nullopt;
+      if (inputs.size() != 1 || !is_linear(clause, 0)) {
+        return std::nullopt;
+      }
+      return lookup(clause, text_of_join(clause));
     case LOGICAL_COMPARISON_JOIN:
-      return times_.joins_by_window(clause.Cast<duckdb::LogicalComparisonJoin>()) ? std::nullopt
-                                                                                  : join(clause);
+      if (times_.joins_by_window(clause.Cast<duckdb::LogicalComparisonJoin>())) {
+        return std::nullopt;
+      }
+      return join(clause);
     case LOGICAL_ASOF_JOIN:
     case LOGICAL_ANY_JOIN:
     case LOGICAL_CROSS_PRODUCT: return join(clause);
@@ -406,7 +415,9 @@ Planner::Flow Planner::filter(duckdb::LogicalFilter& clause, Flow& input) {
   }
   const std::string text = conditions.empty() ? "columns" : "where " + list_of(clause.expressions);
   Flow flow{0, clause.GetColumnBindings(), clause.types};
-  flow = input.is_updating() ? as_updating(flow) : flow;
+  if (input.is_updating()) {
+    flow = as_updating(flow);
+  }
   Expressions columns;
   for (const auto& name : names_of(flow)) {
     columns.push_back(resolve(*name, input));
@@ -500,9 +511,11 @@ std::optional<Planner::Flow> Planner::unite(duckdb::LogicalSetOperation& clause)
   for (const Flow& input : inputs) {
     Expressions columns = columns_of(input);
     columns.push_back(constant(duckdb::Value(false)));
-    nodes.push_back(is_updating && !input.is_updating()
-                        ? map(input.node, {}, std::move(columns), "rows that stay")
-                        : input.node);
+    if (is_updating && !input.is_updating()) {
+      nodes.push_back(map(input.node, {}, std::move(columns), "rows that stay"));
+    } else {
+      nodes.push_back(input.node);
+    }
   }
   Flow flow{add_union(nodes), clause.GetColumnBindings(), clause.types};
   forget_times(flow);
@@ -519,7 +532,9 @@ std::optional<Planner::Flow> Planner::unite(duckdb::LogicalSetOperation& clause)
     for (size_t input = 1; same && input < inputs.size(); ++input) {
       const auto other = times_.of(inputs[input].columns[i]);
       same = other && other->kind == time->kind && other->size == time->size;
-      time->window += same ? other->window : "";
+      if (same) {
+        time->window += other->window;
+      }
       time->is_sliding |= same && other->is_sliding;
     }
     if (same) {
@@ -748,7 +763,9 @@ void Planner::choose_window(const duckdb::LogicalAggregate& clause, Flow& input)
   std::optional<TimeColumn> shortest;
   for (const auto& group : clause.groups) {
     const auto time = window_of(*group);
-    shortest = time && (!shortest || time->size < shortest->size) ? time : shortest;
+    if (time && (!shortest || time->size < shortest->size)) {
+      shortest = time;
+    }
   }
   if (!shortest) {
     return;
@@ -766,7 +783,10 @@ void Planner::choose_window(const duckdb::LogicalAggregate& clause, Flow& input)
 // arrive together.
 std::optional<TimeColumn> Planner::window_of(const duckdb::Expression& group) const {
   const auto time = times_.of(group);
-  return time && time->names_window() && !time->names_session() ? time : std::nullopt;
+  if (time && time->names_window() && !time->names_session()) {
+    return time;
+  }
+  return std::nullopt;
 }
 
 Planner::Expressions Planner::arrange_keys(const duckdb::LogicalAggregate& clause,
@@ -974,12 +994,14 @@ size_t Planner::uses_of(size_t node) const {
   };
   size_t uses = 0;
   for (const Node& one : nodes_) {
-    uses += one.kind == Node::Kind::kMap
-                ? 0
-                : static_cast<size_t>(std::count_if(one.inputs.begin(), one.inputs.end(), is_used));
+    if (one.kind != Node::Kind::kMap) {
+      uses += static_cast<size_t>(std::count_if(one.inputs.begin(), one.inputs.end(), is_used));
+    }
   }
   for (const Flow* const scan : scans_) {
-    uses += is_used(scan->node) ? 1 : 0;
+    if (is_used(scan->node)) {
+      ++uses;
+    }
   }
   return uses;
 }
@@ -1038,7 +1060,10 @@ const Table* stream_of(const duckdb::LogicalOperator& clause,
     return nullptr;
   }
   const auto entry = clause.Cast<duckdb::LogicalGet>().GetTable();
-  return entry ? find_stream(streams, *entry) : nullptr;
+  if (!entry) {
+    return nullptr;
+  }
+  return find_stream(streams, *entry);
 }
 
 bool reads_changing_table(const duckdb::LogicalOperator& clause,
@@ -1169,7 +1194,10 @@ std::optional<Planner::Apart> Planner::apart_by(const TimeColumn& window,
                               time.names_session()});
   }
   const auto is_input = [this](const auto& one) { return flows_.contains(&one); };
-  return result.times.are_apart(clause, is_input) ? std::optional(std::move(result)) : std::nullopt;
+  if (!result.times.are_apart(clause, is_input)) {
+    return std::nullopt;
+  }
+  return result;
 }
 
 Planner::Flow Planner::close(duckdb::LogicalOperator& clause) {
@@ -1180,8 +1208,11 @@ Planner::Flow Planner::close(duckdb::LogicalOperator& clause) {
   for (const Flow& input : draft.inputs) {
     node.inputs.push_back(input.node);
   }
-  node.windows =
-      windows ? windows->windows : std::vector<Window>(std::max<size_t>(node.inputs.size(), 1));
+  if (windows) {
+    node.windows = windows->windows;
+  } else {
+    node.windows = std::vector<Window>(std::max<size_t>(node.inputs.size(), 1));
+  }
   node.text = "query\n" + draft.plan->ToString();
   node.query = query_of(std::move(draft), names_of(clause));
   const Flow flow{nodes_.size(), clause.GetColumnBindings(), clause.types};

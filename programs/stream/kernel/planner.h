@@ -35,7 +35,10 @@ namespace quorate::stream::kernel {
 [[nodiscard]] inline const Table* find_stream(const std::map<std::string, Table>& streams,
                                               const duckdb::CatalogEntry& entry) {
   const auto found = streams.find(entry.name.GetIdentifierName());
-  return found != streams.end() && found->second.id == entry.oid ? &found->second : nullptr;
+  if (found == streams.end() || found->second.id != entry.oid) {
+    return nullptr;
+  }
+  return &found->second;
 }
 
 // Returns the stream that the clause scans, or null.

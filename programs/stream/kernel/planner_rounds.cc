@@ -39,7 +39,9 @@ std::optional<size_t> key_column(const duckdb::JoinCondition& condition, duckdb:
   if (duckdb::BoundCastExpression::IsCast(*value) && value->GetReturnType().IsIntegral()) {
     const auto& child =
         duckdb::BoundCastExpression::Child(value->Cast<duckdb::BoundFunctionExpression>());
-    value = child.GetReturnType().IsIntegral() ? &child : value;
+    if (child.GetReturnType().IsIntegral()) {
+      value = &child;
+    }
   }
   const auto columns = scan.GetColumnBindings();
   for (size_t i = 0; i < columns.size(); ++i) {
@@ -130,9 +132,10 @@ std::string periods_sql(const Table& table, size_t count, const std::set<size_t>
 }  // namespace
 
 JoinType type_of_join(const duckdb::LogicalOperator& join) {
-  return join.type == duckdb::LogicalOperatorType::LOGICAL_CROSS_PRODUCT
-             ? JoinType::INNER
-             : static_cast<const duckdb::LogicalJoin&>(join).join_type;
+  if (join.type == duckdb::LogicalOperatorType::LOGICAL_CROSS_PRODUCT) {
+    return JoinType::INNER;
+  }
+  return static_cast<const duckdb::LogicalJoin&>(join).join_type;
 }
 
 bool is_equality(const duckdb::JoinCondition& condition) {
@@ -147,16 +150,20 @@ std::optional<int64_t> count_in(const duckdb::Expression& expression) {
     return std::nullopt;
   }
   const duckdb::Value& value = expression.Cast<duckdb::BoundConstantExpression>().GetValue();
-  return value.IsNull() || value.GetValue<int64_t>() < 0 ? std::nullopt
-                                                         : std::optional(value.GetValue<int64_t>());
+  if (value.IsNull() || value.GetValue<int64_t>() < 0) {
+    return std::nullopt;
+  }
+  return value.GetValue<int64_t>();
 }
 
 std::optional<Planner::Flow> Planner::join(duckdb::LogicalOperator& clause) {
   const std::vector<Flow*> inputs = flows_below(clause);
   if (inputs.size() == 1) {
     const size_t side = flows_.contains(clause.children[0].get()) ? 0 : 1;
-    return is_linear(clause, side) ? std::optional(lookup(clause, text_of_join(clause)))
-                                   : std::nullopt;
+    if (!is_linear(clause, side)) {
+      return std::nullopt;
+    }
+    return lookup(clause, text_of_join(clause));
   }
   if (inputs[0]->is_updating() || inputs[1]->is_updating()) {
     return std::nullopt;
@@ -187,7 +194,9 @@ std::optional<Planner::Flow> Planner::join(duckdb::LogicalOperator& clause) {
 Planner::Flow Planner::lookup(duckdb::LogicalOperator& clause, const std::string& text) {
   Draft draft = draft_of(clause);
   Flow flow{nodes_.size(), clause.GetColumnBindings(), clause.types};
-  flow = draft.inputs[0].is_updating() ? as_updating(flow) : flow;
+  if (draft.inputs[0].is_updating()) {
+    flow = as_updating(flow);
+  }
   nodes_.push_back(join_node(std::move(draft), names_of(flow), text));
   nodes_.back().kind = Node::Kind::kLookup;
   if (!flow.is_updating() && clause.type != duckdb::LogicalOperatorType::LOGICAL_UNNEST) {
@@ -261,8 +270,10 @@ const Table* Planner::versioned_table(const duckdb::LogicalOperator& join) const
   const duckdb::LogicalOperator& right = *join.children[1];
   const bool is_filter = right.type == duckdb::LogicalOperatorType::LOGICAL_FILTER;
   const Table* const table = stream_of(is_filter ? *right.children[0] : right, tables_);
-  return table && table->is_changing && !table->is_view && !table->event_time.empty() ? table
-                                                                                      : nullptr;
+  if (table && table->is_changing && !table->is_view && !table->event_time.empty()) {
+    return table;
+  }
+  return nullptr;
 }
 
 // Plans the right side of a temporal join. DuckDB pushes ON conditions that use only the right
@@ -492,7 +503,9 @@ std::optional<Planner::Interval> Planner::interval_of(
     const std::array columns = {left->column, right->column};
     auto known = std::find_if(found.begin(), found.end(),
                               [&](const Interval& one) { return one.columns == columns; });
-    known = known == found.end() ? found.insert(known, Interval{columns}) : known;
+    if (known == found.end()) {
+      known = found.insert(known, Interval{columns});
+    }
     const Type type = condition.GetComparisonType();
     if (is_equality(condition) || type == Type::COMPARE_LESSTHAN ||
         type == Type::COMPARE_LESSTHANOREQUALTO) {
@@ -561,7 +574,10 @@ bool Planner::matches_only_past(const duckdb::JoinCondition& condition) const {
 Window Planner::event_time_in(const Flow& input) const {
   const auto found = std::find_if(input.columns.begin(), input.columns.end(),
                                   [this](const auto& one) { return times_.is_event_time(one); });
-  return found == input.columns.end() ? Window() : event_time_at(*found, input);
+  if (found == input.columns.end()) {
+    return Window();
+  }
+  return event_time_at(*found, input);
 }
 
 Window Planner::event_time_at(const duckdb::ColumnBinding& column, Flow input) const {
@@ -738,8 +754,10 @@ std::optional<int64_t> bound_in(const duckdb::Expression& condition,
   const Type type = condition.GetExpressionType();
   const bool is_upper = type == Type::COMPARE_EQUAL || type == Type::COMPARE_LESSTHAN ||
                         type == Type::COMPARE_LESSTHANOREQUALTO;
-  return is_upper && is_column(Comparison::Left(call), column) ? count_in(Comparison::Right(call))
-                                                               : std::nullopt;
+  if (is_upper && is_column(Comparison::Left(call), column)) {
+    return count_in(Comparison::Right(call));
+  }
+  return std::nullopt;
 }
 
 bool is_rank(const duckdb::Expression& call) {
@@ -869,10 +887,14 @@ std::string title_of(const duckdb::LogicalOperator& clause, const duckdb::Logica
   }
   if (clause.type == ClauseType::LOGICAL_DISTINCT) {
     const auto& order = clause.Cast<duckdb::LogicalDistinct>().order_by;
-    text += order ? " " + text_of_orders(order->orders) : "";
+    if (order) {
+      text += " " + text_of_orders(order->orders);
+    }
   }
-  return clause.children[0].get() == &input ? text
-                                            : title_of(*clause.children[0], input) + " " + text;
+  if (clause.children[0].get() == &input) {
+    return text;
+  }
+  return title_of(*clause.children[0], input) + " " + text;
 }
 
 }  // namespace
@@ -924,7 +946,9 @@ void Planner::add_keyed_input(duckdb::LogicalOperator& clause, const Expressions
   }
   const bool is_updating = input.is_updating();
   Expressions columns = columns_of(as_updating(input));
-  columns.back() = is_updating ? std::move(columns.back()) : constant(duckdb::Value(false));
+  if (!is_updating) {
+    columns.back() = constant(duckdb::Value(false));
+  }
   columns.insert(columns.end() - 1, hash_of(std::move(values)));
   // DuckDB feeds a correlated subquery with the distinct values of the outer query (DELIM_GET).
   // These must never expire: if an expired value arrived again, the subquery would emit its rows
@@ -981,7 +1005,10 @@ Time Planner::ttl_of(size_t node) const {
   }
   const bool is_window = one.kind == Node::Kind::kAggregate || one.kind == Node::Kind::kQuery ||
                          one.kind == Node::Kind::kSession;
-  return is_window && longest > 0 ? longest + one.windows[0].size + one.windows[0].slide : longest;
+  if (is_window && longest > 0) {
+    return longest + one.windows[0].size + one.windows[0].slide;
+  }
+  return longest;
 }
 
 void Planner::never_expire(Node& node, bool grows) {
@@ -1136,7 +1163,10 @@ std::optional<duckdb::ColumnBinding> Planner::time_order(
   const auto time = times_.of(column);
   const bool is_passed = time && (time->kind == TimeColumn::Kind::kEvent ||
                                   (time->names_window() && !time->names_session()));
-  return is_passed ? std::optional(column) : std::nullopt;
+  if (!is_passed) {
+    return std::nullopt;
+  }
+  return column;
 }
 
 std::optional<Planner::Flow> Planner::over(duckdb::LogicalOperator& clause) {

@@ -294,7 +294,10 @@ Status Query::run(const std::vector<const Rows*>& inputs, const Visit& visit) co
       result = visit(batch);
     }
   });
-  return result.ok() ? run : result;
+  if (!result.ok()) {
+    return result;
+  }
+  return run;
 }
 
 Status with_window(Batch& batch, Time begin, Time end, const Visit& visit) {
@@ -315,7 +318,10 @@ Status with_window(Batch& batch, Time begin, Time end, const Visit& visit) {
     Batch output(rows);
     result = visit(output);
   });
-  return result.ok() ? run : result;
+  if (!result.ok()) {
+    return result;
+  }
+  return run;
 }
 
 Status without_window(Batch& batch, const Visit& visit) {
@@ -332,7 +338,10 @@ Status without_window(Batch& batch, const Visit& visit) {
     Batch output(rows);
     result = visit(output);
   });
-  return result.ok() ? run : result;
+  if (!result.ok()) {
+    return result;
+  }
+  return run;
 }
 
 Status greatest_rows(Batch& batch, size_t column, int64_t& greatest, const Visit& visit) {
@@ -355,7 +364,10 @@ Status greatest_rows(Batch& batch, size_t column, int64_t& greatest, const Visit
     }
     pick(batch, std::move(rows), [&](Batch& some) { result = visit(some); });
   });
-  return result.ok() ? run : result;
+  if (!result.ok()) {
+    return result;
+  }
+  return run;
 }
 
 Status without_times_after(Time limit, Batch& batch, size_t column, const Visit& visit) {
@@ -381,7 +393,10 @@ Status without_times_after(Time limit, Batch& batch, size_t column, const Visit&
     Batch output(rows);
     result = visit(output);
   });
-  return result.ok() ? run : result;
+  if (!result.ok()) {
+    return result;
+  }
+  return run;
 }
 
 Status shifted(Batch& batch, const std::vector<size_t>& columns, Time shift, const Visit& visit) {
@@ -400,7 +415,10 @@ Status shifted(Batch& batch, const std::vector<size_t>& columns, Time shift, con
     Batch output(rows);
     result = visit(output);
   });
-  return result.ok() ? run : result;
+  if (!result.ok()) {
+    return result;
+  }
+  return run;
 }
 
 }  // namespace quorate::stream::kernel

@@ -44,9 +44,10 @@ class Chain {
 
  private:
   [[nodiscard]] Status push(size_t first, Batch& batch, const Visit& visit) const {
-    return first == maps_.size() ? visit(batch) : maps_[first]->push(batch, [&](Batch& result) {
-      return push(first + 1, result, visit);
-    });
+    if (first == maps_.size()) {
+      return visit(batch);
+    }
+    return maps_[first]->push(batch, [&](Batch& result) { return push(first + 1, result, visit); });
   }
 
   std::vector<std::shared_ptr<Map>> maps_;

@@ -45,7 +45,10 @@ duckdb::LogicalComparisonJoin* join_of_type(duckdb::LogicalOperator& clause,
     return nullptr;
   }
   auto& join = clause.Cast<duckdb::LogicalComparisonJoin>();
-  return join.join_type == type && !join.HasProjectionMap() ? &join : nullptr;
+  if (join.join_type == type && !join.HasProjectionMap()) {
+    return &join;
+  }
+  return nullptr;
 }
 
 void add_to_join(duckdb::LogicalComparisonJoin& join, Condition condition) {

@@ -28,7 +28,10 @@ std::string_view text_at(const duckdb::UnifiedVectorFormat& format, size_t index
 // Returns the size of one value of `vector` in bytes, or 0 for a variable-size type.
 size_t fixed_size_of(const duckdb::Vector& vector) {
   const duckdb::PhysicalType type = vector.GetType().InternalType();
-  return duckdb::TypeIsConstantSize(type) ? duckdb::GetTypeIdSize(type) : 0;
+  if (!duckdb::TypeIsConstantSize(type)) {
+    return 0;
+  }
+  return duckdb::GetTypeIdSize(type);
 }
 
 class ColumnEncoder {
@@ -224,9 +227,10 @@ std::optional<duckdb::Value> adjusted_sum(const duckdb::Value& before, const duc
       (sum == 0 && added.IsNull())) {
     return std::nullopt;
   }
-  return type == duckdb::LogicalType::HUGEINT
-             ? duckdb::Value::HUGEINT(sum)
-             : duckdb::Value::DECIMAL(sum, kDigitsMax, duckdb::DecimalType::GetScale(type));
+  if (type == duckdb::LogicalType::HUGEINT) {
+    return duckdb::Value::HUGEINT(sum);
+  }
+  return duckdb::Value::DECIMAL(sum, kDigitsMax, duckdb::DecimalType::GetScale(type));
 }
 
 }  // namespace

@@ -99,7 +99,10 @@ Status Rows::each(const Visit& visit) const {
       result = visit(batch);
     }
   });
-  return result.ok() ? scan : result;
+  if (!result.ok()) {
+    return result;
+  }
+  return scan;
 }
 
 void Rows::clear() {

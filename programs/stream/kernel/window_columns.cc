@@ -98,7 +98,10 @@ std::optional<timestamp_t> common_begin(DataChunk& input) {
     const Time time = times[format.sel->get_index(row)].value;
     is_common &= begin <= time && time < end;
   }
-  return is_common ? std::optional(timestamp_t(begin)) : std::nullopt;
+  if (!is_common) {
+    return std::nullopt;
+  }
+  return timestamp_t(begin);
 }
 
 // Computes the start of each row's window. Two common cases are fast: the whole batch is in one
@@ -173,9 +176,10 @@ Time constant_length(const duckdb::Expression& expression) {
 }
 
 const duckdb::ColumnBinding* column_of(const duckdb::Expression& expression) {
-  return expression.GetExpressionClass() == duckdb::ExpressionClass::BOUND_COLUMN_REF
-             ? &expression.Cast<duckdb::BoundColumnRefExpression>().Binding()
-             : nullptr;
+  if (expression.GetExpressionClass() != duckdb::ExpressionClass::BOUND_COLUMN_REF) {
+    return nullptr;
+  }
+  return &expression.Cast<duckdb::BoundColumnRefExpression>().Binding();
 }
 
 bool begins_window(const duckdb::Expression& expression) {
@@ -227,7 +231,10 @@ void WindowColumns::keep_only(const std::string& window,
 
 std::optional<TimeColumn> WindowColumns::of(const duckdb::ColumnBinding& column) const {
   const auto found = times_.find(column);
-  return found == times_.end() ? std::nullopt : std::optional(found->second);
+  if (found == times_.end()) {
+    return std::nullopt;
+  }
+  return found->second;
 }
 
 std::optional<TimeColumn> WindowColumns::of(const duckdb::Expression& expression) const {
@@ -281,7 +288,10 @@ std::optional<TimeColumn> WindowColumns::of(const duckdb::Expression& expression
 
 std::optional<TimeColumn> WindowColumns::of_column(const duckdb::Expression& expression) const {
   const auto* column = column_of(expression);
-  return column ? of(*column) : std::nullopt;
+  if (!column) {
+    return std::nullopt;
+  }
+  return of(*column);
 }
 
 bool WindowColumns::is_event_time(const duckdb::ColumnBinding& column) const {
@@ -399,9 +409,11 @@ bool WindowColumns::are_apart(duckdb::LogicalOperator& clause, const IsInput& is
       const auto& aggregate = clause.Cast<duckdb::LogicalAggregate>();
       duckdb::vector<duckdb::unique_ptr<duckdb::Expression>> groups;
       for (size_t i = 0; i < aggregate.groups.size(); ++i) {
-        groups.push_back(is_in_all_sets(aggregate, i)
-                             ? aggregate.groups[i]->Copy()
-                             : duckdb::make_uniq<duckdb::BoundConstantExpression>(duckdb::Value()));
+        if (is_in_all_sets(aggregate, i)) {
+          groups.push_back(aggregate.groups[i]->Copy());
+        } else {
+          groups.push_back(duckdb::make_uniq<duckdb::BoundConstantExpression>(duckdb::Value()));
+        }
       }
       hand_on(clause, groups);
       return close_together(groups);
@@ -447,9 +459,10 @@ std::optional<Shift> shift_of(const duckdb::Expression& expression) {
 
 const duckdb::ColumnBinding* time_checked_by(const duckdb::Expression& condition) {
   const auto* const call = call_of(condition, kIsTime);
-  return call && call->GetChildren()[0]->GetReturnType() == LogicalType::TIMESTAMP
-             ? column_of(*call->GetChildren()[0])
-             : nullptr;
+  if (call && call->GetChildren()[0]->GetReturnType() == LogicalType::TIMESTAMP) {
+    return column_of(*call->GetChildren()[0]);
+  }
+  return nullptr;
 }
 
 bool is_null_safe(const duckdb::LogicalComparisonJoin& join) {

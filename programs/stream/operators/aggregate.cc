@@ -18,9 +18,14 @@ kernel::Groups& AggregateOperator::pane(Time begin) {
   // Size the hash table of the new pane (time slice) for as many groups as the newest pane has.
   // While a window closes, a background thread may be using the panes. In that case, use the count
   // that was saved earlier.
-  const size_t expected = is_dividing()    ? closing_->groups
-                          : panes_.empty() ? 0
-                                           : panes_.rbegin()->second.groups();
+  size_t expected = 0;
+  if (is_dividing()) {
+    expected = closing_->groups;
+  } else if (panes_.empty()) {
+    expected = 0;
+  } else {
+    expected = panes_.rbegin()->second.groups();
+  }
   const bool is_shared = window_.slide < window_.size;
   return panes_.try_emplace(begin, aggregation_, expected, is_shared).first->second;
 }
@@ -95,7 +100,9 @@ Status AggregateOperator::on_time(Time time) {
     closed_to_ = std::max(closed_to_, begin + window_.size);
     if (window_.slide < window_.size) {
       begin_closing(begin);
-      RETURN_IF_ERROR(is_dividing() ? Status::success() : close_part());
+      if (!is_dividing()) {
+        RETURN_IF_ERROR(close_part());
+      }
     } else if (pane(begin).is_scattered()) {
       begin_gathering(begin);
     } else {
@@ -104,7 +111,10 @@ Status AggregateOperator::on_time(Time time) {
     }
   }
   closed_to_ = time;
-  return time == kernel::kEndOfTime ? close_now() : Status::success();
+  if (time != kernel::kEndOfTime) {
+    return Status::success();
+  }
+  return close_now();
 }
 
 void AggregateOperator::begin_gathering(Time begin) {
@@ -128,7 +138,10 @@ Status AggregateOperator::on_catch_up() {
   if (work.valid() && work.wait_for(std::chrono::milliseconds(1)) != std::future_status::ready) {
     return Status::success();
   }
-  return closing_ ? close_part() : finish_gathered();
+  if (closing_) {
+    return close_part();
+  }
+  return finish_gathered();
 }
 
 void AggregateOperator::begin_closing(Time begin) {
@@ -156,7 +169,10 @@ void AggregateOperator::begin_closing(Time begin) {
 }
 
 Status AggregateOperator::finish_dividing() {
-  return is_dividing() ? closing_->divided.get() : Status::success();
+  if (!is_dividing()) {
+    return Status::success();
+  }
+  return closing_->divided.get();
 }
 
 Status AggregateOperator::close_part() {
@@ -173,8 +189,10 @@ Status AggregateOperator::close_part() {
   RETURN_IF_ERROR(groups.finish([&](Batch& rows) {
     return greatest_ ? kernel::greatest_rows(rows, *greatest_, window.greatest, keep) : keep(rows);
   }));
-  return window.part < kernel::Groups::kParts ? Status::success()
-                                              : give(*std::exchange(closing_, std::nullopt));
+  if (window.part < kernel::Groups::kParts) {
+    return Status::success();
+  }
+  return give(*std::exchange(closing_, std::nullopt));
 }
 
 Status AggregateOperator::give(Closing window) {
@@ -189,7 +207,9 @@ Status AggregateOperator::give(Closing window) {
 }
 
 Status AggregateOperator::close_now() {
-  RETURN_IF_ERROR(gathering_ ? finish_gathered() : Status::success());
+  if (gathering_) {
+    RETURN_IF_ERROR(finish_gathered());
+  }
   while (closing_) {
     RETURN_IF_ERROR(close_part());
   }

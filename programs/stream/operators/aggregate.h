@@ -40,7 +40,10 @@ class AggregateOperator final : public Operator {
 
   [[nodiscard]] Status push(size_t input, Batch& batch) override;
   [[nodiscard]] Status end_window(Time) override {
-    return window_.is_whole ? on_time(now()) : Status::success();
+    if (!window_.is_whole) {
+      return Status::success();
+    }
+    return on_time(now());
   }
   [[nodiscard]] bool is_behind() const override { return closing_ || gathering_; }
   [[nodiscard]] bool delays_barrier() const override { return gathering_ || is_dividing(); }

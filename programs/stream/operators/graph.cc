@@ -51,9 +51,12 @@ class TimedOperator final : public Operator {
     if (std::ranges::count(times, kernel::kBeginOfTime) == 0) {
       return emit(batch);
     }
-    const std::vector<bool> are_taken_back = node_.is_updating
-                                                 ? kernel::flags_in(batch, batch.columns() - 1)
-                                                 : std::vector<bool>(times.size());
+    std::vector<bool> are_taken_back;
+    if (node_.is_updating) {
+      are_taken_back = kernel::flags_in(batch, batch.columns() - 1);
+    } else {
+      are_taken_back = std::vector<bool>(times.size());
+    }
     std::vector<uint32_t> rows;
     for (uint32_t row = 0; row < times.size(); ++row) {
       if (times[row] != kernel::kBeginOfTime) {
@@ -193,7 +196,9 @@ Graph::Graph(const kernel::Plan& plan, Operator& sink, Time grain) {
   // LookupOperator buffers rows, and must flush them before a downstream window closes. It flushes
   // at every multiple of `grain` in event time, so `grain` must divide all window slides.
   for (const kernel::Node& node : plan.nodes) {
-    grain = node.windows.empty() ? grain : std::gcd(grain, node.windows.front().slide);
+    if (!node.windows.empty()) {
+      grain = std::gcd(grain, node.windows.front().slide);
+    }
   }
   for (const kernel::Node& node : plan.nodes) {
     // The plan lists each node after its inputs, so their operators exist already.
@@ -218,7 +223,10 @@ Graph::Graph(const kernel::Plan& plan, Operator& sink, Time grain) {
 
 Operator* Graph::source(const std::string& table) const {
   const auto found = sources_.find(table);
-  return found == sources_.end() ? nullptr : found->second;
+  if (found == sources_.end()) {
+    return nullptr;
+  }
+  return found->second;
 }
 
 bool Graph::is_behind() const {
@@ -233,7 +241,9 @@ bool Graph::delays_barrier() const {
 
 Status Graph::catch_up() const {
   for (const auto& one : operators_) {
-    RETURN_IF_ERROR(one->is_behind() ? one->catch_up() : Status::success());
+    if (one->is_behind()) {
+      RETURN_IF_ERROR(one->catch_up());
+    }
   }
   return Status::success();
 }

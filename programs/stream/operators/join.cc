@@ -44,7 +44,9 @@ Status JoinOperator::push(size_t input, Batch& batch) {
       rows.push_back(row);
     }
   }
-  late_rows_ += node_.counts_late ? times.size() - rows.size() : 0;
+  if (node_.counts_late) {
+    late_rows_ += times.size() - rows.size();
+  }
   Status status;
   kernel::pick(batch, std::move(rows), [&](Batch& some) { status = fresh_[input].push(some); });
   return status;
@@ -53,9 +55,10 @@ Status JoinOperator::push(size_t input, Batch& batch) {
 Status JoinOperator::on_time(Time time) {
   const bool is_full = arrived_ >= std::max(kWaitingRowsMax, kept_[0].count() + kept_[1].count());
   const bool is_idle = fresh_[0].count() + fresh_[1].count() == 0;
-  return time == kernel::kEndOfTime || is_full || is_idle || Clock::now() >= next_
-             ? join()
-             : Status::success();
+  if (time == kernel::kEndOfTime || is_full || is_idle || Clock::now() >= next_) {
+    return join();
+  }
+  return Status::success();
 }
 
 Status JoinOperator::flush_deferred() {
@@ -67,7 +70,11 @@ Status JoinOperator::join() {
   const auto begin = Clock::now();
   arrived_ = 0;
   joined_to_ = now();
-  RETURN_IF_ERROR(node_.left_waits ? join_passed() : join_fresh());
+  if (node_.left_waits) {
+    RETURN_IF_ERROR(join_passed());
+  } else {
+    RETURN_IF_ERROR(join_fresh());
+  }
   RETURN_IF_ERROR(forget());
   const auto end = Clock::now();
   next_ = end + kRestPerJoin * (end - begin);
@@ -160,7 +167,9 @@ Status JoinOperator::forget() {
       return append(*recent, kept_[side]);
     }
     RETURN_IF_ERROR(take_before(forgotten_to_[side], side, kept_[side], old[side]));
-    RETURN_IF_ERROR(side == 1 && node_.newest ? keep_newest(old[side]) : Status::success());
+    if (side == 1 && node_.newest) {
+      RETURN_IF_ERROR(keep_newest(old[side]));
+    }
   }
   return Status::success();
 }
@@ -212,10 +221,17 @@ Status JoinOperator::restore(const FoundState& state) {
 Status LookupOperator::push(size_t, Batch& batch) {
   const auto keep = [this](Batch& rows) { return rows_.front().push(rows); };
   const auto first = static_cast<int64_t>(rows_.front().count());
-  RETURN_IF_ERROR(is_ordered_ ? kernel::with_numbers(batch, first, keep) : keep(batch));
+  if (is_ordered_) {
+    RETURN_IF_ERROR(kernel::with_numbers(batch, first, keep));
+  } else {
+    RETURN_IF_ERROR(keep(batch));
+  }
   const bool is_due =
       rows_.front().count() >= kLookupRowsMax || std::chrono::steady_clock::now() >= next_;
-  return is_due ? run() : Status::success();
+  if (!is_due) {
+    return Status::success();
+  }
+  return run();
 }
 
 Status LookupOperator::on_time(Time time) {

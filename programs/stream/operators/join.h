@@ -33,7 +33,10 @@ class JoinOperator final : public Operator {
   // Buffered rows are normally joined when the watermark advances. If the inputs have no watermark,
   // this periodic call joins the rows, which would otherwise wait until the source becomes idle.
   [[nodiscard]] Status update() override {
-    return now() == kernel::kBeginOfTime ? flush_deferred() : Status::success();
+    if (now() != kernel::kBeginOfTime) {
+      return Status::success();
+    }
+    return flush_deferred();
   }
   [[nodiscard]] size_t bytes() const override { return bytes_of(kept_) + bytes_of(fresh_); }
   [[nodiscard]] Result<SavedState> save(Scope scope) override;
@@ -59,7 +62,10 @@ class JoinOperator final : public Operator {
   // downstream join could discard stored rows that the buffered rows still have to match.
   [[nodiscard]] Time done_to() const override { return before(joined_to_, node_.delay); }
   [[nodiscard]] static Time before(Time time, Time length) {
-    return time == kernel::kBeginOfTime || time == kernel::kEndOfTime ? time : time - length;
+    if (time == kernel::kBeginOfTime || time == kernel::kEndOfTime) {
+      return time;
+    }
+    return time - length;
   }
   [[nodiscard]] Status join();
   [[nodiscard]] Status join_fresh();

@@ -76,7 +76,9 @@ Status Operator::catch_up() {
 Status Operator::tell_time(Time time) {
   const auto begin = std::chrono::steady_clock::now();
   for (const auto& [next, input] : next_) {
-    RETURN_IF_ERROR(is_behind() ? Status::success() : next->advance(input, time));
+    if (!is_behind()) {
+      RETURN_IF_ERROR(next->advance(input, time));
+    }
   }
   work_.time -= std::chrono::steady_clock::now() - begin;
   return Status::success();

@@ -39,8 +39,10 @@ void Partitions::replace(uint64_t hash, std::string_view records, kernel::Time t
 
 Partitions::Partition& Partitions::find_or_add(uint64_t hash) {
   const size_t position = index_.insert(hash, list_.size());
-  return position == list_.size() ? list_.emplace_back(hash, Partition()).second
-                                  : list_[position].second;
+  if (position == list_.size()) {
+    return list_.emplace_back(hash, Partition()).second;
+  }
+  return list_[position].second;
 }
 
 void Partitions::set(uint64_t hash, std::string_view records, kernel::Time time) {
@@ -117,7 +119,10 @@ bool Partitions::remove_lazily(uint64_t hash, std::string_view records, kernel::
 
 size_t Partitions::garbage_bytes(uint64_t hash) const {
   const auto garbage = garbage_.find(hash);
-  return garbage == garbage_.end() ? 0 : garbage->second.records.size();
+  if (garbage == garbage_.end()) {
+    return 0;
+  }
+  return garbage->second.records.size();
 }
 
 Partitions::List Partitions::drain() { return std::exchange(*this, {}).list_; }
@@ -125,7 +130,9 @@ Partitions::List Partitions::drain() { return std::exchange(*this, {}).list_; }
 std::vector<uint64_t> Partitions::idle_since(kernel::Time time, kernel::Time now) {
   std::vector<uint64_t> idle;
   for (auto& [hash, partition] : list_) {
-    partition.time = partition.time == kernel::kBeginOfTime ? now : partition.time;
+    if (partition.time == kernel::kBeginOfTime) {
+      partition.time = now;
+    }
     if (partition.time < time) {
       idle.push_back(hash);
     }
@@ -135,7 +142,10 @@ std::vector<uint64_t> Partitions::idle_since(kernel::Time time, kernel::Time now
 
 std::string_view Partitions::find(uint64_t hash) const {
   const size_t position = index_.find(hash);
-  return position == HashIndex::kNone ? std::string_view() : list_[position].second.records;
+  if (position == HashIndex::kNone) {
+    return {};
+  }
+  return list_[position].second.records;
 }
 
 void Partitions::prefetch(const std::vector<uint64_t>& hashes) const {

@@ -5,8 +5,10 @@ namespace quorate::stream {
 
 std::vector<kernel::Rows>& QueryOperator::rows_of(Time begin) {
   const auto found = open_.find(begin);
-  return found != open_.end() ? found->second
-                              : open_.emplace(begin, query_->make_inputs()).first->second;
+  if (found != open_.end()) {
+    return found->second;
+  }
+  return open_.emplace(begin, query_->make_inputs()).first->second;
 }
 
 Status QueryOperator::push(size_t input, Batch& batch) {
@@ -36,8 +38,10 @@ Status QueryOperator::on_time(Time time) {
     (void)rows_of(0);
   }
   const auto is_complete = [&](Time begin) {
-    return window.is_timed() ? begin <= time - window.size
-                             : window.is_whole || time == kernel::kEndOfTime;
+    if (window.is_timed()) {
+      return begin <= time - window.size;
+    }
+    return window.is_whole || time == kernel::kEndOfTime;
   };
   while (!open_.empty() && is_complete(open_.begin()->first)) {
     std::vector<const kernel::Rows*> inputs;

@@ -20,7 +20,10 @@ class QueryOperator final : public Operator {
 
   [[nodiscard]] Status push(size_t input, Batch& batch) override;
   [[nodiscard]] Status end_window(Time) override {
-    return windows_.front().is_whole ? on_time(now()) : Status::success();
+    if (!windows_.front().is_whole) {
+      return Status::success();
+    }
+    return on_time(now());
   }
   [[nodiscard]] Result<SavedState> save(Scope scope) override;
   [[nodiscard]] Status restore(const FoundState& state) override;

@@ -72,12 +72,12 @@ Status RoundOperator::apply(const Changes& changes, uint64_t hash, Partitions& k
   kept.append(hash, changes.added, now());
   const bool has_all = is_lazy ? kept.remove_lazily(hash, changes.removed, now())
                                : kept.remove(hash, changes.removed, now());
-  return has_all
-             ? Status::success()
-             : Status(
-                   Code::kInvalidArgument,
-                   "cannot find the row to update: this query uses a function or a non-streaming "
-                   "table that has returned different results for the same input");
+  if (!has_all) {
+    return Status(Code::kInvalidArgument,
+                  "cannot find the row to update: this query uses a function or a non-streaming "
+                  "table that has returned different results for the same input");
+  }
+  return Status::success();
 }
 
 std::vector<uint64_t> RoundOperator::expired(size_t kept, Time ttl) {
@@ -112,8 +112,9 @@ Status RoundOperator::give(const kernel::RowFormat& format, const Rows& rows, bo
 }
 
 Status RoundOperator::give(const Difference& difference) {
-  RETURN_IF_ERROR(node_.is_updating ? give(node_.result, difference.rows(true), true)
-                                    : Status::success());
+  if (node_.is_updating) {
+    RETURN_IF_ERROR(give(node_.result, difference.rows(true), true));
+  }
   return give(node_.result, difference.rows(false), false);
 }
 
@@ -121,8 +122,10 @@ bool RoundOperator::is_full() const { return arrived_ >= std::max(kRoundRowsMax,
 
 Status RoundOperator::on_time(Time time) {
   const bool is_due = waiting_.front().empty() || is_full() || Clock::now() >= next_;
-  return time == kernel::kEndOfTime || (!node_.is_updating && is_due) ? run_round()
-                                                                      : Status::success();
+  if (time == kernel::kEndOfTime || (!node_.is_updating && is_due)) {
+    return run_round();
+  }
+  return Status::success();
 }
 
 Status RoundOperator::update() {
@@ -135,7 +138,9 @@ Status RoundOperator::update() {
 
 Status RoundOperator::run_round() {
   const auto begin = Clock::now();
-  reread_ = arrived_ > 0 ? 0 : reread_;
+  if (arrived_ > 0) {
+    reread_ = 0;
+  }
   RETURN_IF_ERROR(round());
   arrived_ = 0;
   is_first_ = false;

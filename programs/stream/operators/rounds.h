@@ -57,7 +57,10 @@ class RoundOperator : public Operator {
   [[nodiscard]] Status push(size_t input, Batch& batch) override;
   [[nodiscard]] Status update() override;
   [[nodiscard]] Status flush_deferred() override {
-    return node_.is_updating ? Status::success() : update();
+    if (node_.is_updating) {
+      return Status::success();
+    }
+    return update();
   }
   [[nodiscard]] bool is_full() const override;
   [[nodiscard]] Result<SavedState> save(Scope scope) override;

@@ -114,7 +114,11 @@ Status SessionOperator::sort_out(Batch& sessions, Time time, std::map<Time, std:
       // These rows are late: the sessions that end before closed_to_ were already emitted.
       late_rows_ += rows.rows();
     } else if (is_over(end, time)) {
-      result = is_ordered_ ? kernel::append_batch(rows, by_end[end]) : emit(rows);
+      if (is_ordered_) {
+        result = kernel::append_batch(rows, by_end[end]);
+      } else {
+        result = emit(rows);
+      }
     } else {
       // Only an earlier session of this key has ended. This one is open, so buffer its rows again.
       result = kernel::without_window(rows, [this](Batch& kept) { return push(0, kept); });

@@ -7,7 +7,10 @@
 namespace quorate::stream {
 
 Status UniqueOperator::push(size_t, Batch& batch) {
-  return node_.is_ordered ? kernel::append_batch(batch, fresh_) : give(batch);
+  if (node_.is_ordered) {
+    return kernel::append_batch(batch, fresh_);
+  }
+  return give(batch);
 }
 
 Status UniqueOperator::end_window(Time end) {
@@ -31,7 +34,9 @@ Status UniqueOperator::give(Batch& batch) {
   RETURN_IF_ERROR(node_.sink_key->push(batch, [this](Batch& keys) {
     Status status;
     keys.each_text(0, [&](std::string_view key) {
-      status = status.ok() && !keys_.emplace(key).second ? duplicate_key(key) : status;
+      if (status.ok() && !keys_.emplace(key).second) {
+        status = duplicate_key(key);
+      }
     });
     return status;
   }));
@@ -54,8 +59,10 @@ Status UniqueOperator::restore(const FoundState& state) {
     const auto end = static_cast<Time>(reader.u64());
     waiting_[end] += reader.bytes();
   }
-  return reader.ok() ? Status::success()
-                     : Status(Code::kCorrupted, "the state of a query is damaged");
+  if (!reader.ok()) {
+    return Status(Code::kCorrupted, "the state of a query is damaged");
+  }
+  return Status::success();
 }
 
 size_t UniqueOperator::bytes() const {

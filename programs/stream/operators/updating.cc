@@ -115,7 +115,9 @@ std::vector<uint32_t> TotalsOperator::new_values(size_t function, const Batch& v
           rows.push_back(static_cast<uint32_t>(row));
         }
       });
-  status = status.ok() ? encoded : status;
+  if (status.ok()) {
+    status = encoded;
+  }
   return rows;
 }
 
@@ -324,9 +326,12 @@ Status PartitionsOperator::compute(const std::vector<uint64_t>& hashes, const Ro
 
 Status PartitionsOperator::each_result(const std::vector<Rows>& inputs, const EachResult& visit) {
   return run(inputs, [&](Batch& rows) {
-    const std::vector<uint64_t> keys = node_.result_key
-                                           ? kernel::numbers_in(rows, *node_.result_key)
-                                           : std::vector<uint64_t>(rows.rows());
+    std::vector<uint64_t> keys;
+    if (node_.result_key) {
+      keys = kernel::numbers_in(rows, *node_.result_key);
+    } else {
+      keys = std::vector<uint64_t>(rows.rows());
+    }
     return node_.result.encode(
         rows, [&](size_t row, std::string_view bytes) { visit(keys[row], bytes); });
   });
@@ -379,7 +384,10 @@ Status PartitionsOperator::adjust(const std::map<uint64_t, Changes>& groups,
     Writer(record).bytes(*row);
     kept_.back().replace(hash, record, now());
   }
-  return groups.empty() ? Status::success() : give(output);
+  if (groups.empty()) {
+    return Status::success();
+  }
+  return give(output);
 }
 
 Status PartitionsOperator::show(size_t input, const ShowRows& visit) {
@@ -547,7 +555,9 @@ Status ChangesOperator::each_key(const Rows& rows, const EachKey& visit) const {
       keys.each_text(0, [&](std::string_view key) {
         std::string record;
         Writer(record).bytes(key);
-        status = status.ok() ? visit(row++, *hash++, record) : status;
+        if (status.ok()) {
+          status = visit(row++, *hash++, record);
+        }
       });
       return status;
     });

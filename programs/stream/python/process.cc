@@ -29,7 +29,10 @@ constexpr int kChildSocket = 3;
 
 std::string option_of(const kernel::PythonFunction& function, const std::string& name) {
   const auto found = function.options.find(name);
-  return found == function.options.end() ? "" : found->second;
+  if (found == function.options.end()) {
+    return "";
+  }
+  return found->second;
 }
 
 // Returns the environment variables that Python needs. Others are withheld, as they may be secrets.
@@ -75,15 +78,20 @@ Status PythonProcess::check(const kernel::PythonFunction& function) {
               "timeout (a number of seconds)");
     }
   }
-  return is_utf8(function.source) ? Status::success()
-                                  : Status(Code::kInvalidArgument, "the source is not UTF-8");
+  if (!is_utf8(function.source)) {
+    return Status(Code::kInvalidArgument, "the source is not UTF-8");
+  }
+  return Status::success();
 }
 
 PythonProcess::PythonProcess(std::string program, kernel::PythonFunction function)
     : program_(std::move(program)), function_(std::move(function)) {
   uint32_t seconds = 0;
-  timeout_ = read_whole(option_of(function_, "timeout"), seconds) ? std::chrono::seconds(seconds)
-                                                                  : kFunctionTimeout;
+  if (read_whole(option_of(function_, "timeout"), seconds)) {
+    timeout_ = std::chrono::seconds(seconds);
+  } else {
+    timeout_ = kFunctionTimeout;
+  }
 }
 
 Status PythonProcess::start() {

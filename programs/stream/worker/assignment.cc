@@ -68,8 +68,10 @@ Status check_assignment(Client& client, const Assignment& assignment) {
   }
   const bool is_ours = said.ok() && std::ranges::count(said->jobs, Token(assignment.token),
                                                        &verbs::Beaten::Job::token) > 0;
-  return is_ours ? Status::success()
-                 : Status(Code::kLeaseLost, "the job has ended or was moved to another worker");
+  if (!is_ours) {
+    return Status(Code::kLeaseLost, "the job has ended or was moved to another worker");
+  }
+  return Status::success();
 }
 
 Fence fence_of(const Assignment& assignment) {
@@ -80,7 +82,10 @@ Fence fence_of(const Assignment& assignment) {
 Status under_fence(const Status& status) {
   const bool is_fenced =
       status.code() == Code::kPreconditionFailed && status.reason() != Reason::kWrongType;
-  return is_fenced ? Status(Code::kLeaseLost, status.message()) : status;
+  if (is_fenced) {
+    return Status(Code::kLeaseLost, status.message());
+  }
+  return status;
 }
 
 Status end_assignment(Client& client, const Assignment& assignment, verbs::Outcome outcome,

@@ -160,7 +160,10 @@ class ClusterCheckpoints final : public Checkpoints {
 
   uint64_t attempt() const override { return assignment_.token; }
   size_t held_bytes_max() const override {
-    return assignment_.worker.checkpoints.empty() ? kHeldBytesMax : Checkpoints::held_bytes_max();
+    if (assignment_.worker.checkpoints.empty()) {
+      return kHeldBytesMax;
+    }
+    return Checkpoints::held_bytes_max();
   }
 
   Result<std::optional<Checkpoint>> newest() override {
@@ -182,9 +185,10 @@ class ClusterCheckpoints final : public Checkpoints {
     // fit.
     const bool has_files = checkpoint.name.first != 0 || checkpoint.name.is_part;
     const bool fits = checkpoint.bytes.size() <= limits::kStreamStateBytesMax;
-    const std::string small = has_files || fits || !assignment_.worker.checkpoints.empty()
-                                  ? ""
-                                  : packed(checkpoint.bytes);
+    std::string small;
+    if (!has_files && !fits && assignment_.worker.checkpoints.empty()) {
+      small = packed(checkpoint.bytes);
+    }
     if (!has_files && (fits || (!small.empty() && small.size() <= limits::kStreamStateBytesMax))) {
       verb.state = fits ? checkpoint.bytes : small;
     } else {

@@ -72,7 +72,9 @@ Status send_items(std::vector<Item> items, const Send& send, Clock::duration tim
         refusal = result;
         refused.push_back(std::move(items[i]));
       } else {
-        status = status.ok() ? under_fence(result) : status;
+        if (status.ok()) {
+          status = under_fence(result);
+        }
       }
     }
     RETURN_IF_ERROR(status);
@@ -218,9 +220,10 @@ class KeySink final : public Sink {
   Pending<bool> write_string(const Row& row) const {
     const std::string_view key = Reader(row.first).bytes();
     const std::string_view value = Reader(row.second).bytes();
-    return value.empty()
-               ? client_.remove(key, fence())
-               : client_.set(key, value.substr(1), {.ttl = layout_.ttl, .fence = fence()});
+    if (value.empty()) {
+      return client_.remove(key, fence());
+    }
+    return client_.set(key, value.substr(1), {.ttl = layout_.ttl, .fence = fence()});
   }
 
   // Replaces the whole hash atomically, so that no reader sees a mix of old and new fields.
@@ -249,9 +252,10 @@ class KeySink final : public Sink {
     const std::string key(name.bytes());
     const std::string member(name.bytes().substr(1));
     const std::string_view score = Reader(row.second).bytes();
-    return score.empty()
-               ? client_.write({"ZREM", key, member}, 1, fence())
-               : client_.write({"ZADD", key, std::string(score.substr(1)), member}, 1, fence());
+    if (score.empty()) {
+      return client_.write({"ZREM", key, member}, 1, fence());
+    }
+    return client_.write({"ZADD", key, std::string(score.substr(1)), member}, 1, fence());
   }
 
   // Writes the rows, and retries while the keyspace is full. A job on a worker gives up after
@@ -263,13 +267,19 @@ class KeySink final : public Sink {
           std::move(rows), [&](const Row& row) { return (this->*function)(row); },
           fence() == nullptr ? Clock::duration::max() : Clock::duration(kKeyedTimeout));
     };
-    const Status status = layout_.type == Type::kString ? send_by(&KeySink::write_string)
-                          : layout_.type == Type::kHash ? send_by(&KeySink::write_hash)
-                                                        : send_by(&KeySink::write_member);
-    return status.code() == Code::kQuotaExceeded
-               ? status.saying("the keyspace of table " + table_ + " is full: " + status.message() +
-                               ". The job continues when there is room")
-               : status;
+    Status status;
+    if (layout_.type == Type::kString) {
+      status = send_by(&KeySink::write_string);
+    } else if (layout_.type == Type::kHash) {
+      status = send_by(&KeySink::write_hash);
+    } else {
+      status = send_by(&KeySink::write_member);
+    }
+    if (status.code() == Code::kQuotaExceeded) {
+      return status.saying("the keyspace of table " + table_ + " is full: " + status.message() +
+                           ". The job continues when there is room");
+    }
+    return status;
   }
 
   Client& client_;
@@ -329,7 +339,10 @@ Status check_no_eviction(Client& client, const kernel::Table& table) {
                       ": its keyspace evicts keys, so the sorted set could "
                       "lose members. Set the option 'keyspace' to a keyspace without eviction");
   }
-  return policy.status().code() == Code::kPermissionDenied ? Status::success() : policy.status();
+  if (policy.status().code() != Code::kPermissionDenied) {
+    return policy.status();
+  }
+  return Status::success();
 }
 
 Result<std::unique_ptr<Sink>> open_keys(Client& client, const Fence& fence, kernel::Engine& engine,
@@ -348,8 +361,9 @@ Result<std::unique_ptr<Sink>> open_keys(Client& client, const Fence& fence, kern
   layout.encode = std::move(*encode);
   if (columns.back().marks_deletion) {
     layout.prefix = key_range_of(table).prefix;
-    RETURN_IF_ERROR(layout.type == KeySink::Type::kSortedSet ? check_no_eviction(client, table)
-                                                             : Status::success());
+    if (layout.type == KeySink::Type::kSortedSet) {
+      RETURN_IF_ERROR(check_no_eviction(client, table));
+    }
   }
   return std::unique_ptr<Sink>(
       std::make_unique<KeySink>(client, fence, table.name, std::move(layout)));
@@ -557,9 +571,11 @@ class StreamWriter {
         words.push_back(rows[row]);
       }
       const Status status = send(words);
-      RETURN_IF_ERROR(status.message().find("the counter is lost") == std::string::npos
-                          ? status
-                          : lost_counter(first));
+      if (status.message().find("the counter is lost") == std::string::npos) {
+        RETURN_IF_ERROR(status);
+      } else {
+        return lost_counter(first);
+      }
     }
     return Status::success();
   }
@@ -671,8 +687,10 @@ Result<std::unique_ptr<Sink>> ClusterTables::open_sink(kernel::Engine& engine,
   }
   const auto client = client_of(option(table, "keyspace"));
   RETURN_IF_ERROR(client);
-  return has_named_rows(table) ? open_keys(**client, fence_, engine, table, columns)
-                               : open_redis_stream(**client, engine, table, columns);
+  if (has_named_rows(table)) {
+    return open_keys(**client, fence_, engine, table, columns);
+  }
+  return open_redis_stream(**client, engine, table, columns);
 }
 
 // Returns the client for a keyspace, and connects on first use. Each keyspace needs its own

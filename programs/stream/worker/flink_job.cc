@@ -78,7 +78,10 @@ constexpr auto kPoll = std::chrono::milliseconds(100);
 
 std::string text_at(const json::object& object, std::string_view name) {
   const json::value* const value = object.if_contains(name);
-  return value != nullptr && value->is_string() ? std::string(value->get_string()) : "";
+  if (value == nullptr || !value->is_string()) {
+    return "";
+  }
+  return std::string(value->get_string());
 }
 
 // Extracts the root cause from a Java stack trace: the first line of the last "Caused by".
@@ -147,9 +150,10 @@ Result<json::object> Gateway::run(const std::string& statement, Code refusal) {
     if (state != "INITIALIZED" && state != "PENDING" && state != "RUNNING") {
       // If the operation has failed, this request returns its error.
       auto result = call("GET", operation + "/result/0");
-      return result.ok() || state != "ERROR"
-                 ? std::move(result)
-                 : Result<json::object>(Status(refusal, result.status().message()));
+      if (!result.ok() && state == "ERROR") {
+        return Status(refusal, result.status().message());
+      }
+      return result;
     }
     std::this_thread::sleep_for(kPoll);
   }
@@ -162,9 +166,10 @@ Result<std::string> Gateway::submit(const std::vector<std::string>& statements) 
     RETURN_IF_ERROR(result);  // the error must not quote the statement, which may have a password
     job = text_at(*result, "jobID");
   }
-  return job.empty()
-             ? Result<std::string>(Status(Code::kUnavailable, "Flink did not return a job id"))
-             : Result<std::string>(job);
+  if (job.empty()) {
+    return Status(Code::kUnavailable, "Flink did not return a job id");
+  }
+  return job;
 }
 
 Result<std::vector<FlinkJob>> Gateway::jobs() {
@@ -196,7 +201,10 @@ Result<std::vector<FlinkJob>> Gateway::jobs() {
 
 Status Gateway::stop(const std::string& id) {
   const Status saved = run("STOP JOB " + kernel::flink_string(id) + " WITH SAVEPOINT").status();
-  return saved.ok() ? saved : run("STOP JOB " + kernel::flink_string(id)).status();
+  if (!saved.ok()) {
+    return run("STOP JOB " + kernel::flink_string(id)).status();
+  }
+  return saved;
 }
 
 }  // namespace quorate::stream::flink
@@ -328,10 +336,11 @@ Status follow(OpenGateway& gateway, const std::string& id, const Assignment& ass
       return Status(Code::kNotFound, "Flink does not know the job " + id + " any more");
     }
     if (job->has_ended()) {
-      return job->state == "FINISHED"
-                 ? Status::success()
-                 : Status(Code::kInvalidArgument, "the job " + id + " is " + job->state +
-                                                      " in Flink. See Flink's logs for details");
+      if (job->state != "FINISHED") {
+        return Status(Code::kInvalidArgument, "the job " + id + " is " + job->state +
+                                                  " in Flink. See Flink's logs for details");
+      }
+      return Status::success();
     }
     // Stop duplicates of the job. A worker that had the job earlier may still have submitted it to
     // Flink after start() found no such job there.
@@ -355,7 +364,9 @@ Status leave(Client& client, flink::Gateway& gateway, const std::string& id,
   const bool is_followed =
       job.ok() && is_active(job->course.state) &&
       static_cast<uint64_t>(job->course.submitted_at.millis()) == assignment.submitted_at_ms;
-  RETURN_IF_ERROR(is_followed ? Status::success() : gateway.stop(id));
+  if (!is_followed) {
+    RETURN_IF_ERROR(gateway.stop(id));
+  }
   return Status(Code::kLeaseLost, "the job is no longer assigned to this worker");
 }
 
@@ -383,7 +394,9 @@ Status follow_in_flink(Client& client, const Assignment& assignment) {
         cluster_checkpoints(client, assignment)
             ->complete({.name = {.number = assignment.number + 1}, .bytes = *id + owner});
     is_unwanted = is_unwanted || told.code() == Code::kLeaseLost;
-    RETURN_IF_ERROR(is_unwanted ? Status::success() : told);
+    if (!is_unwanted) {
+      RETURN_IF_ERROR(told);
+    }
   }
   const Status status = follow(gateway, *id, assignment);
   if (!is_unwanted) {

@@ -38,7 +38,12 @@ std::string key_pattern(const std::string& key) {
     for (int left = std::countl_one(first) - 1; left > 0 && at < key.size(); --left) {
       code = code << 6 | (static_cast<unsigned char>(key[at++]) & 0x3fU);
     }
-    const char* const escape = code == '"' || code == '\\' ? R"(\\)" : code == '/' ? R"(\\?)" : "";
+    const char* escape = "";
+    if (code == '"' || code == '\\') {
+      escape = R"(\\)";
+    } else if (code == '/') {
+      escape = R"(\\?)";
+    }
     char text[64];
     (void)std::snprintf(text, sizeof(text), R"((?:%s\x{%x}|\\u(?i:%04x)))", escape, code, code);
     pattern += text;
@@ -84,8 +89,10 @@ std::string extract_field(const JsonPath& path, int depth) {
 }  // namespace
 
 std::string json_field(const JsonPath& path, const std::string& type) {
-  return type == "VARCHAR" ? extract_field(path, kJsonDepthMax)
-                           : "JSON_UNQUOTE(" + extract_field(path, 0) + ")";
+  if (type == "VARCHAR") {
+    return extract_field(path, kJsonDepthMax);
+  }
+  return "JSON_UNQUOTE(" + extract_field(path, 0) + ")";
 }
 
 // Returns SQL that converts a JSON value to the same VARCHAR as Quorate's own engine. That engine
@@ -112,7 +119,10 @@ std::string MessageFields::add(const JsonPath& path, const std::string& type) {
                          "a field is missing from the JSON message, or cannot be found because an "
                          "earlier value is nested too deeply. Field name: " +
                              path.front() + (path.size() > 1 ? "." + path.back() : ""));
-  values_ += (count_ == 0 ? "" : ", ") + json_field(path, type);
+  if (count_ != 0) {
+    values_ += ", ";
+  }
+  values_ += json_field(path, type);
   return "`$fields`[" + std::to_string(++count_) + "]";
 }
 

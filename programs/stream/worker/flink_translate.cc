@@ -41,7 +41,11 @@ Result<std::string> login_of(Properties& given) {
   for (const std::string name : {"username", "password"}) {
     login += " " + name + "=\"";
     for (const char byte : given["sasl." + name]) {
-      login += byte == '"' || byte == '\\' ? std::string{'\\', byte} : std::string(1, byte);
+      if (byte == '"' || byte == '\\') {
+        login += std::string{'\\', byte};
+      } else {
+        login += byte;
+      }
     }
     login += '"';
   }
@@ -75,7 +79,9 @@ Result<Properties> client_settings(const kernel::Table& table, bool reads_files)
       name = pem;
       value = text.str();
     }
-    name = name == "sasl.mechanisms" ? "sasl.mechanism" : name;
+    if (name == "sasl.mechanisms") {
+      name = "sasl.mechanism";
+    }
     if (!kNames.contains(name)) {
       return unsupported("the Kafka setting " + name);
     }
@@ -148,7 +154,10 @@ std::string create_table(const std::string& name, const std::string& columns,
   std::string text =
       "CREATE TEMPORARY TABLE " + flink_name(name) + " (" + columns.substr(2) + ") WITH (";
   for (const auto& [key, value] : options) {
-    text += (text.ends_with('(') ? "" : ", ") + flink_string(key) + " = " + flink_string(value);
+    if (!text.ends_with('(')) {
+      text += ", ";
+    }
+    text += flink_string(key) + " = " + flink_string(value);
   }
   return text + ")";
 }
@@ -156,7 +165,10 @@ std::string create_table(const std::string& name, const std::string& columns,
 std::string primary_key(const std::vector<std::string>& key) {
   std::string list;
   for (const std::string& column : key) {
-    list += (list.empty() ? "" : ", ") + flink_name(column);
+    if (!list.empty()) {
+      list += ", ";
+    }
+    list += flink_name(column);
   }
   return ", PRIMARY KEY (" + list + ") NOT ENFORCED";
 }
@@ -322,10 +334,13 @@ Result<std::string> watermark_of(const kernel::Table& table, bool has_session) {
   // Use `field` as few times as possible below. Extracting a JSON field is costly, and Flink
   // evaluates the whole event time expression again wherever the event time is used.
   const std::string field = json_field({table.event_time}, "TIMESTAMP");
-  const std::string value = timestamps_of(table) == "zoned"
-                                ? time_in_field(table, field)
-                                : "TO_TIMESTAMP_LTZ(CAST(FLOOR(" + micros_in_field(table, field) +
-                                      " * 0.001) AS BIGINT), 3)";
+  std::string value;
+  if (timestamps_of(table) == "zoned") {
+    value = time_in_field(table, field);
+  } else {
+    value =
+        "TO_TIMESTAMP_LTZ(CAST(FLOOR(" + micros_in_field(table, field) + " * 0.001) AS BIGINT), 3)";
+  }
   // A blank line is dropped later, but needs a valid time that does not advance the watermark.
   return ", " + time + " AS CASE WHEN " + kHasMessage + " THEN CAST(" + value +
          " AS TIMESTAMP(3)) ELSE TIMESTAMP '1970-01-01 00:00:00.001' END, WATERMARK FOR " + time +
@@ -396,7 +411,10 @@ Result<std::vector<std::string>> source_of(const kernel::Table& table, const std
     return changing_source(table, *columns, *options);
   }
   MessageFields fields;
-  std::string values = has_time ? ", " + flink_name(kernel::kFlinkRowtime) : "";
+  std::string values;
+  if (has_time) {
+    values = ", " + flink_name(kernel::kFlinkRowtime);
+  }
   for (const kernel::Column& column : *columns) {
     values += ", " + parsed_field(table, column, fields.add({column.name}, column.type)) + " AS " +
               value_name(column);
@@ -425,7 +443,13 @@ Result<std::vector<std::string>> add_key(const kernel::Table& table, Properties&
     }
     // A single numeric key uses the format "csv" to be written as text; "raw" would write it in
     // binary.
-    options["key.format"] = key.size() > 1 ? "json" : column->type == "VARCHAR" ? "raw" : "csv";
+    if (key.size() > 1) {
+      options["key.format"] = "json";
+    } else if (column->type == "VARCHAR") {
+      options["key.format"] = "raw";
+    } else {
+      options["key.format"] = "csv";
+    }
     options["key.fields"] += (name == key.front() ? "" : ";") + name;
   }
   if (key.size() > 1) {
@@ -472,7 +496,9 @@ Result<FlinkSink> sink_of(const kernel::Table& table, bool is_updating, const st
     (*options)["connector"] = "upsert-kafka";
     options->erase("key.fields");
   }
-  columns += !is_updating ? "" : key->empty() ? ", `_deleted` BOOLEAN" : primary_key(*key);
+  if (is_updating) {
+    columns += key->empty() ? ", `_deleted` BOOLEAN" : primary_key(*key);
+  }
   return FlinkSink{create_table(table.name + "$sink", columns, *options),
                    is_updating && key->empty()};
 }
@@ -606,9 +632,15 @@ Result<std::vector<std::string>> translate(const std::vector<Script>& scripts,
   Translation translation(job);
   for (const kernel::Statement& statement : (*made)->statements()) {
     const Status status = translation.add(statement);
-    RETURN_IF_ERROR(statement.place.empty() ? status : kernel::error_at(statement.place, status));
+    if (statement.place.empty()) {
+      RETURN_IF_ERROR(status);
+    } else {
+      RETURN_IF_ERROR(kernel::error_at(statement.place, status));
+    }
   }
-  RETURN_IF_ERROR(inspect ? inspect((*made)->statements()) : Status::success());
+  if (inspect) {
+    RETURN_IF_ERROR(inspect((*made)->statements()));
+  }
   return translation.finish();
 }
 

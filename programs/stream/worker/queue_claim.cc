@@ -37,9 +37,10 @@ Reply field_in(const Reply& fields, std::string_view name) {
 
 std::string name_of_reader(const Assignment* assignment) {
   std::random_device random;
-  return assignment != nullptr ? fence_of(*assignment).lock
-                               : std::string(kJobOwner) + "run-" +
-                                     std::to_string((uint64_t{random()} << 32) + random());
+  if (assignment != nullptr) {
+    return fence_of(*assignment).lock;
+  }
+  return std::string(kJobOwner) + "run-" + std::to_string((uint64_t{random()} << 32) + random());
 }
 
 }  // namespace
@@ -62,7 +63,9 @@ Status QueueClaim::keep(bool is_urgent) {
     is_held_ =
         holder.ok() && *holder == owner_ && client_.command({"LOCK.RENEW", owner_}).wait().ok();
   }
-  RETURN_IF_ERROR(is_held_ ? Status::success() : acquire());
+  if (!is_held_) {
+    RETURN_IF_ERROR(acquire());
+  }
   is_held_ = true;
   renew_at_ = std::chrono::steady_clock::now() + kRenewInterval;
   return allow_all_deliveries();
@@ -101,7 +104,10 @@ Result<std::string> QueueClaim::read_holder() {
   const auto lock = client_.read({"LOCK.INFO", lock_}).wait();
   RETURN_IF_ERROR(lock);
   const Reply holders = field_in(*lock, "holders");
-  return holders.items.empty() ? std::string() : field_in(holders.items[0], "owner").text;
+  if (holders.items.empty()) {
+    return std::string();
+  }
+  return field_in(holders.items[0], "owner").text;
 }
 
 // Returns true if `reader` names a cluster job that is no longer active. Such a name has the form
@@ -133,13 +139,14 @@ Status QueueClaim::allow_all_deliveries() {
     return Status::success();
   }
   const Status status = client_.write({"QUEUE.SET", queue_, "DELIVERIES", "0"}).wait().status();
-  return status.code() != Code::kPermissionDenied
-             ? Status::success()
-             : status.saying(
-                   "each restart redelivers messages, which would turn them into dead letters, "
-                   "and the job lacks the permission to remove the queue's delivery limit. "
-                   "Run: quorate queue set " +
-                   queue_ + " --deliveries-max 0");
+  if (status.code() != Code::kPermissionDenied) {
+    return Status::success();
+  }
+  return status.saying(
+      "each restart redelivers messages, which would turn them into dead letters, "
+      "and the job lacks the permission to remove the queue's delivery limit. "
+      "Run: quorate queue set " +
+      queue_ + " --deliveries-max 0");
 }
 
 }  // namespace quorate::stream

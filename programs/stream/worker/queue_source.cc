@@ -146,7 +146,9 @@ class QueueSource final : public Source {
           [&](kernel::Batch& rows) { return note(some.first, rows, visit); },
           some.second.messages));
     }
-    RETURN_IF_ERROR(has_checkpoints_ ? Status::success() : acknowledge(*messages));
+    if (!has_checkpoints_) {
+      RETURN_IF_ERROR(acknowledge(*messages));
+    }
     return true;
   }
 
@@ -155,12 +157,16 @@ class QueueSource final : public Source {
   // redelivered. They are older than the messages read meanwhile, and would otherwise be late.
   // After that, the watermark follows the slowest partition.
   kernel::Time limit() const override {
-    return all_are_back_ && Clock::now() >= *all_are_back_
-               ? *std::min_element(times_.begin(), times_.end())
-               : kernel::kBeginOfTime;
+    if (all_are_back_ && Clock::now() >= *all_are_back_) {
+      return *std::min_element(times_.begin(), times_.end());
+    }
+    return kernel::kBeginOfTime;
   }
   std::vector<SkippedLine> take_skipped() override {
-    return decoder_ ? decoder_->take_skipped() : std::vector<SkippedLine>();
+    if (!decoder_) {
+      return {};
+    }
+    return decoder_->take_skipped();
   }
   uint64_t skipped() const override {
     return skipped_before_ + (decoder_ ? decoder_->skipped_lines() : 0);
@@ -239,7 +245,9 @@ class QueueSource final : public Source {
     // The job holds a lock on the queue (QueueClaim). Each renewal also turns off the queue's limit
     // on deliveries per message, since restarts cause redeliveries. The queue may not have existed
     // at the last renewal, so renew again when the first messages arrive.
-    RETURN_IF_ERROR(has_read_ || messages->empty() ? Status::success() : keep_claim_(true));
+    if (!has_read_ && !messages->empty()) {
+      RETURN_IF_ERROR(keep_claim_(true));
+    }
     has_read_ = has_read_ || !messages->empty();
     return messages;
   }
@@ -296,8 +304,10 @@ class QueueSource final : public Source {
     for (size_t left = reader.count(1); left > 0; --left) {
       visit(reader.bytes());
     }
-    return reader.done() ? Status::success()
-                         : Status(Code::kCorrupted, "the position in a queue is damaged");
+    if (!reader.done()) {
+      return Status(Code::kCorrupted, "the position in a queue is damaged");
+    }
+    return Status::success();
   }
 
   // Acknowledges messages. This fails for a stale receipt: an earlier process of the job has either

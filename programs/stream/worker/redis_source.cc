@@ -48,7 +48,10 @@ std::string json_of_field(const std::string& text, const std::string& type) {
   JsonScanner scanner(text, unescaped);
   const bool is_json = type != "VARCHAR" && !type.starts_with("ENUM") && !text.empty() &&
                        scanner.skip_value() && scanner.is_at_end();
-  return is_json ? text : json_text(text);
+  if (is_json) {
+    return text;
+  }
+  return json_text(text);
 }
 
 class RedisSource final : public Source {
@@ -91,14 +94,19 @@ class RedisSource final : public Source {
     RETURN_IF_ERROR(page);
     lag_ = page->added - passed_ - page->entries.size();
     ready_at_ = std::chrono::steady_clock::now() + kStreamPollInterval * (lag_ == 0 ? 1 : 0);
-    RETURN_IF_ERROR(page->entries.empty() ? Status::success() : decode(page->entries, visit));
+    if (!page->entries.empty()) {
+      RETURN_IF_ERROR(decode(page->entries, visit));
+    }
     return true;
   }
 
   bool is_ready() const override { return std::chrono::steady_clock::now() >= ready_at_; }
   uint64_t lag() const override { return lag_; }
   std::vector<std::string> missing_columns() const override {
-    return decoder_ ? decoder_->missing_columns() : std::vector<std::string>();
+    if (!decoder_) {
+      return {};
+    }
+    return decoder_->missing_columns();
   }
   std::vector<SkippedLine> take_skipped() override { return std::exchange(skipped_entries_, {}); }
   uint64_t skipped() const override {
@@ -126,8 +134,10 @@ class RedisSource final : public Source {
     starts_at_oldest_ = false;
     skipped_before_ = reader.varint();
     created_ = reader.left() > 0 ? reader.varint() : 0;  // early builds did not save it
-    return reader.done() ? Status::success()
-                         : Status(Code::kCorrupted, "the saved position in a stream is damaged");
+    if (!reader.done()) {
+      return Status(Code::kCorrupted, "the saved position in a stream is damaged");
+    }
+    return Status::success();
   }
 
  private:
@@ -200,7 +210,10 @@ class RedisSource final : public Source {
       skipped.place = with_id(skipped.place, as_text(key_), messages);
       skipped_entries_.push_back(std::move(skipped));
     }
-    return status.ok() ? status : status.saying(with_id(status.message(), key_, messages));
+    if (!status.ok()) {
+      return status.saying(with_id(status.message(), key_, messages));
+    }
+    return status;
   }
 
   // Errors from parsing a row name its stream entry as KEY:OFFSET, but Redis can look up an entry
@@ -215,7 +228,10 @@ class RedisSource final : public Source {
       return text;
     }
     offset -= static_cast<uint64_t>(messages.front().offset);
-    return offset < messages.size() ? text.replace(begin, size, *messages[offset].key) : text;
+    if (offset < messages.size()) {
+      return text.replace(begin, size, *messages[offset].key);
+    }
+    return text;
   }
 
   // Converts a stream entry to a JSON object. Fields that match no column of the table are skipped,
@@ -225,8 +241,11 @@ class RedisSource final : public Source {
     for (size_t i = 0; i + 1 < fields.size(); i += 2) {
       if (const size_t column = find_name(fields[i].text, names_).number;
           column != FoundName::kNone) {
-        object += (object.size() == 1 ? "" : ",") + json_text(fields[i].text) + ":" +
-                  json_of_field(fields[i + 1].text, types_[column]);
+        if (object.size() != 1) {
+          object += ",";
+        }
+        object +=
+            json_text(fields[i].text) + ":" + json_of_field(fields[i + 1].text, types_[column]);
       }
     }
     return object + "}";

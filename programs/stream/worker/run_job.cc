@@ -45,7 +45,10 @@ std::optional<std::string> read_from_worker() {
     return std::nullopt;
   }
   std::string bytes(size, '\0');
-  return read_all(bytes.data(), size) ? std::optional(bytes) : std::nullopt;
+  if (!read_all(bytes.data(), size)) {
+    return std::nullopt;
+  }
+  return bytes;
 }
 
 // Waits on its own thread for the worker process to die, and then exits this process. The job
@@ -86,8 +89,10 @@ verbs::Outcome outcome_of(const Status& status) {
   if (status.code() == Code::kQuotaExceeded) {
     return verbs::Outcome::kFull;
   }
-  return row_of(status.code()).retry == Retry::kNo ? verbs::Outcome::kHopeless
-                                                   : verbs::Outcome::kBroken;
+  if (row_of(status.code()).retry == Retry::kNo) {
+    return verbs::Outcome::kHopeless;
+  }
+  return verbs::Outcome::kBroken;
 }
 
 }  // namespace
@@ -120,7 +125,10 @@ int run_assigned_job() {
     return 0;  // another worker has the job, or it was cancelled
   }
   const Status told = end_assignment(**client, *assignment, outcome_of(status), status.message());
-  return told.ok() || told.code() == Code::kLeaseLost ? 0 : 1;
+  if (told.ok() || told.code() == Code::kLeaseLost) {
+    return 0;
+  }
+  return 1;
 }
 
 Status export_job(const WorkerOptions& cluster, const ExportOptions& options) {

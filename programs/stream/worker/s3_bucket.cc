@@ -110,7 +110,10 @@ std::string host_of(const std::string& url) {
   std::string host = scheme == std::string::npos ? url : url.substr(scheme + 3);
   host.resize(std::min(host.find('/'), host.size()));
   const bool has_port = host.rfind(':') != std::string::npos && !host.ends_with(']');
-  return has_port ? host : host + (url.starts_with("http://") ? ":80" : ":443");
+  if (has_port) {
+    return host;
+  }
+  return host + (url.starts_with("http://") ? ":80" : ":443");
 }
 
 // Returns the percent-encoded "/bucket/folder/name" of a URL.
@@ -197,7 +200,10 @@ Result<std::vector<std::string>> Bucket::list(const std::string& url) {
   std::vector<std::string> urls;
   std::string next;  // S3 lists a thousand objects at a time
   do {
-    const std::string from = next.empty() ? "" : "continuation-token=" + encoded(next, false) + "&";
+    std::string from;
+    if (!next.empty()) {
+      from = "continuation-token=" + encoded(next, false) + "&";
+    }
     const auto answer = http_.call(call("GET", "/" + encoded(bucket, false),
                                         from + "list-type=2&prefix=" + encoded(prefix, false), ""));
     RETURN_IF_ERROR(answer);

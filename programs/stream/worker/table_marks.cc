@@ -61,10 +61,14 @@ std::string destination_of(const kernel::Table& table) {
     return "keys/" + percent_encode(keys.prefix) + (keys.is_one_key ? "/" : "*/") +
            percent_encode(table.name);
   }
-  return option(table, "connector") + "/" +
-         percent_encode(is_in_kafka(table)     ? kafka::topic_of(table)
-                        : is_in_cluster(table) ? name_in_cluster(table)
-                                               : option(table, "path"));
+  const std::string prefix = option(table, "connector") + "/";
+  if (is_in_kafka(table)) {
+    return prefix + percent_encode(kafka::topic_of(table));
+  }
+  if (is_in_cluster(table)) {
+    return prefix + percent_encode(name_in_cluster(table));
+  }
+  return prefix + percent_encode(option(table, "path"));
 }
 
 // Returns true if the Redis keys of `wide` include all those of `narrow`. Both are results of
@@ -143,8 +147,10 @@ Status mark_error(const std::string& table, const Status& status) {
 KeyRange key_range_of(const kernel::Table& table) {
   const std::string key = option(table, "key");
   if (key.empty()) {
-    return option(table, "connector") == "sorted_set" ? KeyRange{table.name, true}
-                                                      : KeyRange{table.name + ":"};
+    if (option(table, "connector") == "sorted_set") {
+      return KeyRange{table.name, true};
+    }
+    return KeyRange{table.name + ":"};
   }
   const size_t open = key.find('\'');
   const size_t close = key.find('\'', open + 1);
@@ -157,7 +163,10 @@ KeyRange key_range_of(const kernel::Table& table) {
   std::string form = lower_case(key.substr(0, open) + key.substr(close));
   std::erase_if(form, [](char letter) { return letter == ' ' || letter == '\n'; });
   const bool is_prefix = form == "'" || form.starts_with("'||") || form.starts_with("concat(',");
-  return is_prefix ? KeyRange{key.substr(open + 1, close - open - 1), form == "'"} : KeyRange{};
+  if (!is_prefix) {
+    return KeyRange{};
+  }
+  return KeyRange{key.substr(open + 1, close - open - 1), form == "'"};
 }
 
 TableMarks::TableMarks(ClientOf client_of, const Assignment* assignment)
@@ -203,9 +212,14 @@ void TableMarks::add_sink(const kernel::Table& table, bool is_updating) {
   const std::string destination = destination_of(table);
   const std::string subject = is_updating ? subject_of_updates(table) : destination;
   const bool is_in_flink = assignment_ != nullptr && !assignment_->runner.empty();
-  const bool appends = is_in_kafka(table)     ? option(table, "delivery") != "at_least_once"
-                       : is_in_cluster(table) ? !has_named_rows(table)
-                                              : table.rotate > 0 || is_in_flink;
+  bool appends = false;
+  if (is_in_kafka(table)) {
+    appends = option(table, "delivery") != "at_least_once";
+  } else if (is_in_cluster(table)) {
+    appends = !has_named_rows(table);
+  } else {
+    appends = table.rotate > 0 || is_in_flink;
+  }
   if (is_updating && has_named_rows(table)) {
     add(table, destination, subject).keys = key_range_of(table);
   } else if (is_updating && is_in_kafka(table) && !key_expression(table).empty()) {
@@ -254,13 +268,20 @@ Status TableMarks::restore(std::string_view saved) {
       }
     }
   }
-  return reader.ok() ? Status::success() : Status(Code::kCorrupted, "the checkpoint is damaged");
+  if (!reader.ok()) {
+    return Status(Code::kCorrupted, "the checkpoint is damaged");
+  }
+  return Status::success();
 }
 
 void TableMarks::advance(const std::string& table, uint64_t value) {
   for (auto& [name, mark] : marks_) {
     if (mark.tables.contains(table)) {
-      mark.after = value != 0 ? std::to_string(value) : random_mark();
+      if (value != 0) {
+        mark.after = std::to_string(value);
+      } else {
+        mark.after = random_mark();
+      }
     }
   }
 }
@@ -285,7 +306,9 @@ Status TableMarks::publish() {
   }
   const Result<bool> is_written = has_claimed_ ? write(changes) : Result<bool>(false);
   RETURN_IF_ERROR(is_written);
-  RETURN_IF_ERROR(*is_written ? Status::success() : claim());
+  if (!*is_written) {
+    RETURN_IF_ERROR(claim());
+  }
   for (auto& [name, mark] : marks_) {
     mark.before = mark.after;
   }
@@ -306,7 +329,9 @@ Status TableMarks::claim() {
     }
     // Check that this process still owns the job. A stale process must not take the tables back
     // from the one that has replaced it.
-    RETURN_IF_ERROR(job_.empty() ? Status::success() : check_assignment(**client, *assignment_));
+    if (!job_.empty()) {
+      RETURN_IF_ERROR(check_assignment(**client, *assignment_));
+    }
     RETURN_IF_ERROR(write(*changes));
   }
   return Status(Code::kUnavailable,
@@ -329,7 +354,10 @@ Result<TableMarks::Changes> TableMarks::plan_claim() {
       RETURN_IF_ERROR(check_owner(mark, field, value));
       // We are about to overwrite keys of any table that overlaps with ours. Delete the version
       // marks of such tables, so that the jobs that wrote them cannot resume.
-      const std::string wanted = field == mark.field ? mark.after + " " + owner_ : "";
+      std::string wanted;
+      if (field == mark.field) {
+        wanted = mark.after + " " + owner_;
+      }
       if (value != wanted) {
         changes[mark.keyspace][field] = {value, wanted};
       }
@@ -456,9 +484,10 @@ Status TableMarks::fence_off(const Mark& mark, const std::string& pool,
     const std::string key = unused_key_in(slots.at(0).integer, slots.at(1).integer);
     status = (*client)->remove(key, &fence).wait().status();
   }
-  return under_fence(status).code() == Code::kLeaseLost
-             ? Status(Code::kUnavailable, "the job " + job + " was resumed while this job started")
-             : status;
+  if (under_fence(status).code() == Code::kLeaseLost) {
+    return Status(Code::kUnavailable, "the job " + job + " was resumed while this job started");
+  }
+  return status;
 }
 
 Result<std::string> TableMarks::find_mismatch(const Mark& mark, const Fields& fields) const {
@@ -468,15 +497,18 @@ Result<std::string> TableMarks::find_mismatch(const Mark& mark, const Fields& fi
   }
   const bool is_new = !mark.is_restored && !has_claimed_;
   if (!is_new || !mark.keys) {
+    if (!current.empty()) {
+      return std::string("another run has changed it");
+    }
     // The table's version mark is stored in a Redis hash, so it can be deleted or evicted. That is
     // harmless for a new job, and for a running job, whose state is known to be current. But if a
     // running job updates Redis keys in this table, those keys may have vanished with the mark.
     const bool may_be_missing = is_new || (has_claimed_ && !mark.keys);
+    if (may_be_missing) {
+      return std::string();
+    }
     return std::string(
-        !current.empty() ? "another run has changed it"
-        : may_be_missing
-            ? ""
-            : "its version mark was deleted or evicted, or another job has taken over its keys");
+        "its version mark was deleted or evicted, or another job has taken over its keys");
   }
   for (const auto& [field, value] : fields) {
     if (value.find(' ') != std::string::npos && value.find('/') == std::string::npos &&

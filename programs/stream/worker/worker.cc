@@ -31,11 +31,17 @@ namespace quorate::stream {
 std::optional<uint64_t> read_memory_size(std::string_view text) {
   const size_t digits = std::min(text.find_first_not_of("0123456789"), text.size());
   const std::string unit = lower_case(text.substr(digits));
-  const int shift = unit == "mb" || unit == "mib" ? 20 : unit == "gb" || unit == "gib" ? 30 : 0;
+  int shift = 0;
+  if (unit == "mb" || unit == "mib") {
+    shift = 20;
+  } else if (unit == "gb" || unit == "gib") {
+    shift = 30;
+  }
   uint32_t number = 0;
-  return shift > 0 && read_whole(text.substr(0, digits), number) && number > 0
-             ? std::optional(uint64_t{number} << shift)
-             : std::nullopt;
+  if (shift == 0 || !read_whole(text.substr(0, digits), number) || number == 0) {
+    return std::nullopt;
+  }
+  return uint64_t{number} << shift;
 }
 
 uint64_t memory_of(int process) {
@@ -283,7 +289,10 @@ Status Worker::start(Assignment assignment) {
   // Give the job's process all known nodes, since those on the worker's command line may be gone.
   assignment.worker.nodes.clear();
   for (const std::string& node : client_->nodes()) {
-    assignment.worker.nodes += (assignment.worker.nodes.empty() ? "" : ",") + node;
+    if (!assignment.worker.nodes.empty()) {
+      assignment.worker.nodes += ",";
+    }
+    assignment.worker.nodes += node;
   }
   const std::string bytes = to_bytes(assignment);
   const uint64_t size = bytes.size();
@@ -309,10 +318,12 @@ void Worker::reap() {
       continue;
     }
     if (!job->second.is_unwanted && (!WIFEXITED(state) || WEXITSTATUS(state) != 0)) {
-      const std::string why = job->second.is_too_large ? too_large(options_.memory_bytes)
-                              : WIFSIGNALED(state)
-                                  ? "its process died of signal " + std::to_string(WTERMSIG(state))
-                                  : "its process ended with an error";
+      std::string why = "its process ended with an error";
+      if (job->second.is_too_large) {
+        why = too_large(options_.memory_bytes);
+      } else if (WIFSIGNALED(state)) {
+        why = "its process died of signal " + std::to_string(WTERMSIG(state));
+      }
       say(job->second.assignment.job + ": " + why);
       (void)end_assignment(*client_, job->second.assignment, verbs::Outcome::kBroken, why);
     }
