@@ -25,7 +25,9 @@ void Watch::State::move_to(const std::string& cursor) {
   const std::lock_guard lock(mutex_);
   // Advance the cursor only if the application has read all queued changes. A watch that resumes
   // from the new cursor would skip any unread changes.
-  given_ = changes_.empty() ? cursor : given_;
+  if (changes_.empty()) {
+    given_ = cursor;
+  }
 }
 
 bool Watch::State::takes_more() {
@@ -38,7 +40,9 @@ void Watch::State::end_with(const Status& status) {
   Slot waiter;
   {
     const std::lock_guard lock(mutex_);
-    over_ = over_.ok() ? status : over_;
+    if (over_.ok()) {
+      over_ = status;
+    }
     waiter = std::exchange(waiter_, nullptr);
   }
   if (waiter != nullptr) {

@@ -142,7 +142,13 @@ Core::~Core() {
 std::string Core::next_id() { return id_prefix_ + std::to_string(++last_id_); }
 
 int Core::slot_of_all(std::string_view prefix) const {
-  return !prefix.empty() ? slot_of(prefix) : options_.keyspace.empty() ? -1 : 0;
+  if (!prefix.empty()) {
+    return slot_of(prefix);
+  }
+  if (options_.keyspace.empty()) {
+    return -1;
+  }
+  return 0;
 }
 
 std::vector<Address> Core::nodes() {
@@ -336,7 +342,9 @@ void Core::on_lost(Link&, std::vector<RequestRef> requests, const Status& why, b
     }
   }
   // A lost connection suggests a failover, so the slot map is refreshed at the next periodic check.
-  slots_due_ = router_.stays() ? slots_due_ : Time();
+  if (!router_.stays()) {
+    slots_due_ = Time();
+  }
 }
 
 void Core::retry(const RequestRef& request, const Status& why) {

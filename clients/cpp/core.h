@@ -151,7 +151,11 @@ struct Call {
   Call(Result<T> (*read)(Reply), Duration timeout) {
     request->deadline = after(timeout);
     request->done = [slot = slot, read](Parsed reply) {
-      slot->fill(reply.ok() ? read(std::move(*reply)) : Result<T>(reply.status()));
+      if (reply.ok()) {
+        slot->fill(read(std::move(*reply)));
+      } else {
+        slot->fill(Result<T>(reply.status()));
+      }
     };
   }
   Pending<T> pending() const { return Pending<T>(slot); }

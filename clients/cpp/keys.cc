@@ -30,12 +30,18 @@ const Reply* reply_field(const Reply& map, std::string_view name) {
 
 uint64_t number_of(const Reply& map, std::string_view name) {
   const Reply* const field = reply_field(map, name);
-  return field == nullptr ? 0 : static_cast<uint64_t>(field->integer);
+  if (field == nullptr) {
+    return 0;
+  }
+  return static_cast<uint64_t>(field->integer);
 }
 
 std::string text_of(const Reply& map, std::string_view name) {
   const Reply* const field = reply_field(map, name);
-  return field == nullptr ? std::string() : field->text;
+  if (field == nullptr) {
+    return {};
+  }
+  return field->text;
 }
 
 bool is_map(const Reply& reply) {
@@ -44,11 +50,17 @@ bool is_map(const Reply& reply) {
 
 template <class T>
 Result<T> expected(bool is_expected, T value, const Reply& reply) {
-  return is_expected ? Result<T>(std::move(value)) : Result<T>(not_expected(reply));
+  if (!is_expected) {
+    return not_expected(reply);
+  }
+  return value;
 }
 
 Duration staleness_of(const Reply& millis) {
-  return millis.integer < 0 ? Duration::nanos(INT64_MAX) : Duration::millis(millis.integer);
+  if (millis.integer < 0) {
+    return Duration::nanos(INT64_MAX);
+  }
+  return Duration::millis(millis.integer);
 }
 
 Entry entry_of(const Reply& map) {
@@ -95,7 +107,10 @@ Result<std::optional<Duration>> as_ttl(Reply reply) {
   if (reply.integer == -2) {
     return Status(Reason::kNoSuchKey);
   }
-  return reply.integer < 0 ? std::optional<Duration>() : Duration::millis(reply.integer);
+  if (reply.integer < 0) {
+    return std::optional<Duration>();
+  }
+  return std::optional(Duration::millis(reply.integer));
 }
 
 Result<Rated> as_rated(Reply reply) {

@@ -93,7 +93,11 @@ void Link::check(Time time) {
   }
 }
 
-void Link::note_alive() { heard_ = state_ == State::kOpen ? now() : heard_; }
+void Link::note_alive() {
+  if (state_ == State::kOpen) {
+    heard_ = now();
+  }
+}
 
 void Link::connect() {
   state_ = State::kConnecting;

@@ -55,12 +55,16 @@ Status Backend::give_back(const Return& what) {
     const Result<Owner> page = read_owner(after, Asker::kSettler);
     RETURN_IF_ERROR(page);
     const auto found = page->held.find(what.name);
-    left = found == page->held.end() ? left : found->second.count;
+    if (found != page->held.end()) {
+      left = found->second.count;
+    }
     more = !page->held.empty();
     after = more ? page->held.rbegin()->first : "";
   }
-  return left <= what.kept ? Status::success()
-                           : give_back({.name = what.name, .count = what.count, .kept = what.kept});
+  if (left <= what.kept) {
+    return Status::success();
+  }
+  return give_back({.name = what.name, .count = what.count, .kept = what.kept});
 }
 
 Result<uint64_t> Backend::resume(Claim& claim, client::LeaseClock::time_point end,
@@ -149,7 +153,11 @@ Owner owner_of(const lock::OwnerDetails& details) {
                                         .count = each.count,
                                         .is_exclusive = each.mode == lock::Mode::kExclusive};
   }
-  now.ticket = details.wait.state == lock::WaitState::kWaiting ? details.wait.ticket.value() : 0;
+  if (details.wait.state == lock::WaitState::kWaiting) {
+    now.ticket = details.wait.ticket.value();
+  } else {
+    now.ticket = 0;
+  }
   return now;
 }
 

@@ -201,7 +201,10 @@ class VerbBackend : public Backend {
     // The request was no longer queued, so it could not be cancelled. Check whether it was granted.
     const auto token = [ticket](const lock::WaitStatus& wait) -> uint64_t {
       const bool is_granted = wait.ticket == ticket && wait.state == lock::WaitState::kGranted;
-      return is_granted ? wait.token.value() : 0;
+      if (!is_granted) {
+        return 0;
+      }
+      return wait.token.value();
     };
     return send(lock::WaitOf{who()}, token, Asker::kSettler);
   }
@@ -252,7 +255,10 @@ class VerbBackend : public Backend {
       verb.background = true;
       return send(verb, fate_in, Asker::kSettler, claim.once);
     });
-    return is_forgotten(fate.status()) ? fate_of(claim, Asker::kSettler) : fate;
+    if (is_forgotten(fate.status())) {
+      return fate_of(claim, Asker::kSettler);
+    }
+    return fate;
   }
 
   const lock::DomainId domain_;

@@ -71,7 +71,10 @@ class RemoteBackend final : public locks::VerbBackend<RemoteBackend> {
       const auto said = client::received<lock::Acquired>(response.body);
       if (said.ok()) {
         // Every grant has a fencing token, so a successful response without one is invalid.
-        return said->token.none() ? Result<uint64_t>(wire::not_expected({})) : said->token.value();
+        if (said->token.none()) {
+          return wire::not_expected({});
+        }
+        return said->token.value();
       }
       if (locks::is_forgotten(said.status())) {
         const Result<uint64_t> token = resume(claim, end, is_over);
@@ -198,7 +201,10 @@ Barrier::Barrier(Client& client, std::string name, uint32_t parties)
       arrived_([&client, key = locks::barrier_key(name)]() -> Result<int64_t> {
         const Result<std::optional<std::string>> count = client.get(key).wait();
         RETURN_IF_ERROR(count);
-        return count->has_value() ? std::strtoll((*count)->c_str(), nullptr, 10) : 0;
+        if (!count->has_value()) {
+          return 0;
+        }
+        return std::strtoll((*count)->c_str(), nullptr, 10);
       }),
       parties_(parties) {}
 

@@ -55,7 +55,9 @@ uint64_t Grants::count_of(const std::string& name) const {
   for (const Grant& grant : grants_) {
     for (const Held::Grant::Lock& lock : grant->locks) {
       const bool is_held = lock.name == name && !lock.is_broken && !lock.is_old;
-      count += is_held ? grant->count : 0;
+      if (is_held) {
+        count += grant->count;
+      }
     }
   }
   return count;
@@ -224,7 +226,9 @@ Status LockSession::State::begin() {
     if (!theirs.ok() && theirs.status().code() != Code::kNotFound) {
       return theirs.status();
     }
-    lease = theirs.ok() ? std::max(lease, *theirs) : lease;
+    if (theirs.ok()) {
+      lease = std::max(lease, *theirs);
+    }
   }
   const Clock::time_point sent = Clock::now();
   const Result<bool> opened = backend->open(lease);
@@ -232,7 +236,10 @@ Status LockSession::State::begin() {
   good_until = sent + nanos(options.lease);
   is_joined = is_named && !*opened;
   // Another process may have created the owner between our calls to lease() and open().
-  return is_joined && !options.join ? taken : Status::success();
+  if (is_joined && !options.join) {
+    return taken;
+  }
+  return Status::success();
 }
 
 void LockSession::State::stop() {
@@ -267,7 +274,11 @@ void LockSession::State::keep() {
     // granted but its response never arrived, the lock has a new fencing token, and detect_broken()
     // would mistake that for a loss.
     const bool is_settled = renewed.ok() && !is_over && pending_releases.try_to_pay();
-    pause = is_settled ? nanos(options.lease) / 3 : std::min(nanos(options.lease) / 20, kRetryMax);
+    if (is_settled) {
+      pause = nanos(options.lease) / 3;
+    } else {
+      pause = std::min(nanos(options.lease) / 20, kRetryMax);
+    }
     lost = lost || is_over;
     if ((is_over || (is_settled && detect_broken(*renewed))) && options.on_lost) {
       options.on_lost();
@@ -460,12 +471,17 @@ Held& Held::operator=(Held&& other) noexcept {
 }
 
 uint64_t Held::token() const {
-  return session_ == nullptr ? 0 : session_->state_->grants.token_of(grant_);
+  if (session_ == nullptr) {
+    return 0;
+  }
+  return session_->state_->grants.token_of(grant_);
 }
 
 Fence Held::fence() const {
-  return session_ == nullptr ? Fence()
-                             : Fence{grant_->locks.front().name, token(), session_->domain()};
+  if (session_ == nullptr) {
+    return Fence();
+  }
+  return Fence{grant_->locks.front().name, token(), session_->domain()};
 }
 
 bool Held::lost() const {

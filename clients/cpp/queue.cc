@@ -53,7 +53,10 @@ Result<std::vector<uint64_t>> as_ids(Reply reply) {
 }
 
 Result<bool> as_configured(Reply reply) {
-  return reply.text == "OK" ? Result<bool>(true) : Result<bool>(wire::not_expected(reply));
+  if (reply.text != "OK") {
+    return wire::not_expected(reply);
+  }
+  return true;
 }
 
 Result<std::vector<QueuePartition>> as_partitions(Reply reply) {
@@ -108,7 +111,11 @@ class Receiving : public std::enable_shared_from_this<Receiving> {
     request->waits = wait;
     request->deadline = wire::after(core_.timeout()) + wait;
     request->done = [self = shared_from_this()](wire::Parsed reply) {
-      self->hear(reply.ok() ? as_messages(std::move(*reply)) : Result<Messages>(reply.status()));
+      if (reply.ok()) {
+        self->hear(as_messages(std::move(*reply)));
+      } else {
+        self->hear(Result<Messages>(reply.status()));
+      }
     };
     const std::string millis = std::to_string(wait.count());
     wire::Words words = views_of(words_);

@@ -12,7 +12,10 @@ constexpr std::string_view kEnd = "\r\n";
 
 std::optional<int64_t> number_of(std::string_view text) {
   int64_t number = 0;
-  return read_whole(text, number) ? std::optional<int64_t>(number) : std::nullopt;
+  if (!read_whole(text, number)) {
+    return std::nullopt;
+  }
+  return number;
 }
 
 Reply text_reply(std::string_view text) {

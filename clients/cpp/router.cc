@@ -103,9 +103,13 @@ void Router::leave(size_t node) {
   if (stays_ && node == current_) {
     const size_t others = nodes_.size() - seeds_;
     const bool is_last_seed = current_ + 1 == seeds_;
-    current_ = current_ + 1 < seeds_         ? current_ + 1
-               : is_last_seed && others != 0 ? seeds_ + next_++ % others
-                                             : 0;
+    if (current_ + 1 < seeds_) {
+      ++current_;
+    } else if (is_last_seed && others != 0) {
+      current_ = seeds_ + next_++ % others;
+    } else {
+      current_ = 0;
+    }
   }
 }
 

@@ -20,9 +20,13 @@ constexpr size_t kChangeFields = 7;
 Change change_of(Reply& event) {
   const std::string& kind = event.items[0].text;
   Change change;
-  change.kind = kind == "put"      ? Change::Kind::kPut
-                : kind == "delete" ? Change::Kind::kDelete
-                                   : Change::Kind::kExpire;
+  if (kind == "put") {
+    change.kind = Change::Kind::kPut;
+  } else if (kind == "delete") {
+    change.kind = Change::Kind::kDelete;
+  } else {
+    change.kind = Change::Kind::kExpire;
+  }
   change.cursor = event.items[1].text;
   change.key = std::move(event.items[2].text);
   change.value = std::move(event.items[3].text);

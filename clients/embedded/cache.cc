@@ -33,7 +33,11 @@ struct Cache::State {
       host->assembly().services().of<service::cache::Verbs>().call(
           verb, options,
           [&promise, &take](const Result<typename V::Answer>& answer, const state::Origin&) {
-            promise.set_value(answer.ok() ? Result<T>(take(*answer)) : Result<T>(answer.status()));
+            if (answer.ok()) {
+              promise.set_value(Result<T>(take(*answer)));
+            } else {
+              promise.set_value(answer.status());
+            }
           });
     });
     return promise.get_future().get();
@@ -49,8 +53,11 @@ Result<std::unique_ptr<Cache>> Database::cache(std::string region) {
   host->post([&] {
     host->assembly().services().of<service::cache::Verbs>().find_region(
         region, [&found](const Status& status, const cached::Region& known) {
-          found.set_value(status.ok() ? Result<cached::Region>(known)
-                                      : Result<cached::Region>(status));
+          if (status.ok()) {
+            found.set_value(known);
+          } else {
+            found.set_value(status);
+          }
         });
   });
   Result<cached::Region> known = found.get_future().get();
@@ -71,7 +78,10 @@ Result<Cache::Value> Cache::get(std::string_view key) {
   Result<Value> found = state_->ask<Value>(
       cached::Get{state_->name, key}, {},
       [](const cached::Entry& entry) { return Value(std::string(entry.value)); });
-  return found.status().code() == Code::kNotFound ? Result<Value>(Value()) : std::move(found);
+  if (found.status().code() == Code::kNotFound) {
+    return Result<Value>(Value());
+  }
+  return found;
 }
 
 Result<uint64_t> Cache::put(std::string_view key, std::string_view value,
@@ -92,7 +102,10 @@ Result<std::optional<CacheEntry>> Cache::get_entry(std::string_view key) {
       state_->ask<Found>(cached::Get{state_->name, key}, {}, [](const cached::Entry& entry) {
         return Found(CacheEntry{std::string(entry.value), entry.version});
       });
-  return found.status().code() == Code::kNotFound ? Result<Found>(Found()) : std::move(found);
+  if (found.status().code() == Code::kNotFound) {
+    return Result<Found>(Found());
+  }
+  return found;
 }
 
 Result<bool> Cache::cas(std::string_view key, std::string_view value, uint64_t version,
@@ -124,14 +137,18 @@ Result<uint64_t> Cache::put_many(const Pairs& pairs, const CacheOptions& options
   for (const auto& [key, value] : pairs) {
     verb.items.push_back({key, value, options.ttl});
   }
-  return pairs.empty() ? Result<uint64_t>(0)
-                       : state_->ask<uint64_t>(verb, {.timeout = options.timeout}, count_of);
+  if (pairs.empty()) {
+    return 0;
+  }
+  return state_->ask<uint64_t>(verb, {.timeout = options.timeout}, count_of);
 }
 
 Result<uint64_t> Cache::remove_many(const Keys& keys) {
-  return keys.empty() ? Result<uint64_t>(0)
-                      : state_->ask<uint64_t>(
-                            cached::Delete{state_->name, {keys.begin(), keys.end()}}, {}, count_of);
+  if (keys.empty()) {
+    return 0;
+  }
+  return state_->ask<uint64_t>(cached::Delete{state_->name, {keys.begin(), keys.end()}}, {},
+                               count_of);
 }
 
 Result<uint64_t> Cache::invalidate(std::string_view prefix) {
@@ -165,8 +182,10 @@ Result<std::string> Cache::get_or_load(std::string_view key,
   while (clock.now() < deadline) {
     Result<Value> known = get(key);
     if (!known.ok() || known->has_value()) {
-      return known.ok() ? Result<std::string>(std::move(**known))
-                        : Result<std::string>(known.status());
+      if (!known.ok()) {
+        return known.status();
+      }
+      return std::move(**known);
     }
     // Request a lease for loading the key, so that only one client in the cluster loads it. If
     // another client has the lease, this call waits for that client's value.
@@ -189,7 +208,10 @@ Result<std::string> Cache::get_or_load(std::string_view key,
         cached::Store{state_->name, key, *value, cached::LoadNumber(right->number), options.ttl},
         {}, [](const cached::Written& written) { return written.version; });
     if (stored.status().code() != Code::kPreconditionFailed) {
-      return stored.ok() ? std::move(value) : Result<std::string>(stored.status());
+      if (!stored.ok()) {
+        return stored.status();
+      }
+      return value;
     }
     // The key was written or the lease for loading it has expired, so the loaded value may be
     // stale. Start again.

@@ -30,8 +30,10 @@ Result<uint16_t> free_port() {
   if (probe >= 0) {
     close(probe);
   }
-  return found ? Result<uint16_t>(ntohs(address.sin_port))
-               : Result<uint16_t>(Status(Code::kUnavailable, "no free port"));
+  if (!found) {
+    return Status(Code::kUnavailable, "no free port");
+  }
+  return ntohs(address.sin_port);
 }
 
 Result<server::Config> config_of(const DatabaseOptions& options) {
@@ -73,7 +75,10 @@ Result<std::vector<std::unique_ptr<Database>>> Database::open_cluster(
     const Result<uint16_t> port = free_port();
     RETURN_IF_ERROR(port);
     addresses.push_back("127.0.0.1:" + std::to_string(*port));
-    list += (n == 1 ? "" : ",") + std::to_string(n) + "=" + addresses.back();
+    if (n != 1) {
+      list += ",";
+    }
+    list += std::to_string(n) + "=" + addresses.back();
   }
   std::vector<std::unique_ptr<Database>> databases;
   for (uint32_t n = 1; n <= nodes; ++n) {

@@ -13,9 +13,13 @@ namespace quorate {
 namespace {
 
 Change::Kind kind_of(kv::Change::Kind kind) {
-  return kind == kv::Change::Kind::kPut      ? Change::Kind::kPut
-         : kind == kv::Change::Kind::kDelete ? Change::Kind::kDelete
-                                             : Change::Kind::kExpire;
+  if (kind == kv::Change::Kind::kPut) {
+    return Change::Kind::kPut;
+  }
+  if (kind == kv::Change::Kind::kDelete) {
+    return Change::Kind::kDelete;
+  }
+  return Change::Kind::kExpire;
 }
 
 // A watch on the local node. The application shares ownership, so the watch may outlive the node.

@@ -135,7 +135,11 @@ struct Database::State {
 template <class T, class Make>
 auto told(Database::Done<T> done, Make make) {
   return [done = std::move(done), make](const auto& answer, const state::Origin& origin) mutable {
-    done(answer.ok() ? Result<T>(make(*answer, origin)) : Result<T>(answer.status()));
+    if (answer.ok()) {
+      done(Result<T>(make(*answer, origin)));
+    } else {
+      done(Result<T>(answer.status()));
+    }
   };
 }
 

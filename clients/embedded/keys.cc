@@ -50,13 +50,18 @@ kv::Lifetime lifetime_of(const PutOptions& options) {
   if (options.keep_ttl) {
     return kv::Lifetime::keep();
   }
-  return options.ttl == Duration() ? kv::Lifetime() : kv::Lifetime::lasting(options.ttl);
+  if (options.ttl == Duration()) {
+    return kv::Lifetime();
+  }
+  return kv::Lifetime::lasting(options.ttl);
 }
 
 // Converts a TTL to a kv::Lifetime. A TTL of zero or less expires the key at once.
 kv::Lifetime lifetime_of(Duration ttl) {
-  return ttl <= Duration() ? kv::Lifetime::until(Stamp::from_micros(0))
-                           : kv::Lifetime::lasting(ttl);
+  if (ttl <= Duration()) {
+    return kv::Lifetime::until(Stamp::from_micros(0));
+  }
+  return kv::Lifetime::lasting(ttl);
 }
 
 // Returns invalid_argument if more than one condition is set.
@@ -65,8 +70,12 @@ Result<kv::Condition> condition_of(const PutOptions& options) {
   kv::Condition condition;
   int wanted = 0;
   const auto want = [&](bool is_wanted, const kv::Condition& each) {
-    condition = is_wanted ? each : condition;
-    wanted += is_wanted ? 1 : 0;
+    if (is_wanted) {
+      condition = each;
+    }
+    if (is_wanted) {
+      ++wanted;
+    }
   };
   want(options.if_absent, {Kind::kAbsent});
   want(options.if_present, {Kind::kPresent});
@@ -111,8 +120,11 @@ auto told_touched(Database::Done<bool> done) {
   return
       [done = std::move(done)](const Result<kv::Touched>& touched, const state::Origin&) mutable {
         const bool is_answer = touched.ok() || touched.status().code() == Code::kNotFound;
-        done(is_answer ? Result<bool>(touched.ok() && touched->count > 0)
-                       : Result<bool>(touched.status()));
+        if (is_answer) {
+          done(Result<bool>(touched.ok() && touched->count > 0));
+        } else {
+          done(Result<bool>(touched.status()));
+        }
       };
 }
 
@@ -518,7 +530,10 @@ Result<TxnDone> done_of(const kv::Ran& ran) {
   const bool is_whole = parser.parse(rest, parsed) == wire::ReplyParser::Step::kReply;
   ASSERT(is_whole && rest.empty(),
          "the transaction's result must encode as exactly one RESP reply");
-  return parsed.ok() ? wire::as_txn_done(std::move(*parsed)) : Result<TxnDone>(parsed.status());
+  if (!parsed.ok()) {
+    return parsed.status();
+  }
+  return wire::as_txn_done(std::move(*parsed));
 }
 
 // Returns the slot of the first key, or an error if the keys are in different groups.
@@ -549,7 +564,11 @@ void Database::txn_async(Txn txn, WriteOptions options, Done<TxnDone> done) {
         const std::string error = words.read(resp::Arguments(command.words()).subspan(1));
         const Result<uint16_t> slot = slot_of_keys(api, keyspace, words);
         if (!error.empty() || !slot.ok()) {
-          tell(error.empty() ? slot.status() : wire::status_of_error(error));
+          if (error.empty()) {
+            tell(slot.status());
+          } else {
+            tell(wire::status_of_error(error));
+          }
           return;
         }
         kv::Run run = words.run();
@@ -558,7 +577,11 @@ void Database::txn_async(Txn txn, WriteOptions options, Done<TxnDone> done) {
         run.access = api.access_of(nullptr, keyspace, *slot, false);
         api.run(api.group_of_slot(keyspace, *slot), run, write_options(options),
                 [tell = std::move(tell)](const Result<kv::Ran>& ran, const state::Origin&) mutable {
-                  tell(ran.ok() ? done_of(*ran) : Result<TxnDone>(ran.status()));
+                  if (ran.ok()) {
+                    tell(done_of(*ran));
+                  } else {
+                    tell(Result<TxnDone>(ran.status()));
+                  }
                 });
       });
 }

@@ -76,17 +76,22 @@ class EmbeddedBackend final : public locks::VerbBackend<EmbeddedBackend> {
   template <class T, class V, class Take>
   Result<T> call(const V& verb, locks::Asker asker, const locks::Once& once, Take take) {
     verb::CallOptions options;
-    options.timeout = asker == locks::Asker::kSettler ? timeout_ : options.timeout;
+    if (asker == locks::Asker::kSettler) {
+      options.timeout = timeout_;
+    }
     if constexpr (!lock::Api::kIsQuery<V>) {
       options.key = key_of(once, once.sent != Clock::time_point());
     }
     std::promise<Result<T>> promise;
     database_.run_with_locks([&](lock::Api& api) {
-      api.call(
-          verb, options,
-          [&promise, take](const Result<typename V::Answer>& answer, const state::Origin&) {
-            promise.set_value(answer.ok() ? Result<T>(take(*answer)) : Result<T>(answer.status()));
-          });
+      api.call(verb, options,
+               [&promise, take](const Result<typename V::Answer>& answer, const state::Origin&) {
+                 if (answer.ok()) {
+                   promise.set_value(Result<T>(take(*answer)));
+                 } else {
+                   promise.set_value(answer.status());
+                 }
+               });
     });
     return promise.get_future().get();
   }
@@ -97,7 +102,10 @@ class EmbeddedBackend final : public locks::VerbBackend<EmbeddedBackend> {
   static state::CommandKey key_of(const locks::Once& once, bool is_repeated) {
     const auto key = state::CommandKey::of(once.key);
     const Duration age = Duration::nanos((Clock::now() - once.sent).count());
-    return is_repeated ? state::repeated(key, age + kTimeout) : key;
+    if (is_repeated) {
+      return state::repeated(key, age + kTimeout);
+    }
+    return key;
   }
 
   // This function may give up and return before its callback runs. The promise is therefore in a
@@ -110,8 +118,11 @@ class EmbeddedBackend final : public locks::VerbBackend<EmbeddedBackend> {
       const verb::CallOptions options = {.timeout = kTimeout,
                                          .key = key_of(claim.once, is_repeated)};
       const auto done = [promise](const Result<lock::Acquired>& acquired, const state::Origin&) {
-        promise->set_value(acquired.ok() ? Result<uint64_t>(acquired->token.value())
-                                         : Result<uint64_t>(acquired.status()));
+        if (acquired.ok()) {
+          promise->set_value(acquired->token.value());
+        } else {
+          promise->set_value(acquired.status());
+        }
       };
       begun.set_value(
           with_verb(claim, [&](const auto& verb) { return api.call(verb, options, done); }));

@@ -32,5 +32,8 @@ int main(int count, char** arguments) {
   // Reads are linearizable on every replica, so this other replica sees the write above.
   const auto entry = cluster->back()->get("greeting");
   std::cout << "greeting = " << (entry.ok() ? entry->value : entry.status().to_string()) << "\n";
-  return entry.ok() && entry->value == "hello" ? 0 : 1;
+  if (entry.ok() && entry->value == "hello") {
+    return 0;
+  }
+  return 1;
 }

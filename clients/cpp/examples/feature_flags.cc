@@ -27,7 +27,10 @@ class Flags {
   // For operators: reads the latest value and its version.
   Seen get_latest(const std::string& name) {
     const auto entry = database_.get("flag:" + name);
-    return entry.ok() ? Seen{entry->value == "on", entry->version} : Seen{};
+    if (!entry.ok()) {
+      return Seen{};
+    }
+    return Seen{entry->value == "on", entry->version};
   }
   // Returns false if another client has changed the flag since it was read.
   bool set(const std::string& name, bool on, const Seen& seen) {
