@@ -153,7 +153,9 @@ class Regions {
     double slow = 0;
     for (uint64_t read = 0; read < reads; ++read) {
       const Time::time_point begun = Time::now();
-      found += client.ask(words) == bulk("value") ? 1 : 0;
+      if (client.ask(words) == bulk("value")) {
+        ++found;
+      }
       const double millis = micros_since(begun) / 1e3;
       if (millis < trip_ / 2) {
         local += 1;
@@ -176,9 +178,13 @@ class Regions {
       const std::string owner = "owner" + std::to_string(port);
       client.ask({"LOCK.OPEN", owner, "LEASE", "60000"});
       for (uint64_t time = 0; time < times; ++time) {
-        renewed += client.try_ask({"LOCK.RENEW", owner})[0] != '-' ? 1 : 0;
+        if (client.try_ask({"LOCK.RENEW", owner})[0] != '-') {
+          ++renewed;
+        }
       }
-      alive += client.ask({"LOCK.OWNER", owner}).starts_with("$-1") ? 0 : 1;
+      if (!client.ask({"LOCK.OWNER", owner}).starts_with("$-1")) {
+        ++alive;
+      }
     }
     add({"renewals", "renewals of locks that succeed, at all nodes",
          100 * static_cast<double>(renewed) / static_cast<double>(3 * times), "%", 100,
@@ -192,7 +198,9 @@ class Regions {
     double longest = 0;
     for (uint64_t run = 1; run <= times; ++run) {
       const auto millis = time_deadlock(store_.ports(), run, std::to_string(run));
-      found += millis.has_value() ? 1 : 0;
+      if (millis.has_value()) {
+        ++found;
+      }
       longest = std::max(longest, millis.value_or(0));
     }
     add({"deadlock", "longest time to resolve a deadlock across two lock domains", longest / 1e3,
@@ -239,7 +247,9 @@ class Regions {
       });
       one = micros_since(begun) / 1e6;
       store_.start_node(leader);
-      written += RedisClient(leader).ask({"GET", "key"}) == bulk("value") ? 1 : 0;
+      if (RedisClient(leader).ask({"GET", "key"}) == bulk("value")) {
+        ++written;
+      }
     }
     add({"failover", "leader killed: time until a write succeeds", median(seconds), "s", bar,
          Better::kLower, "median"},

@@ -128,8 +128,10 @@ class Scale {
     RedisClient(store_.leader()).ask({"CACHE.PUT", "default", written, value});
     MadeRequests requests(1, [&](size_t) {
       const std::string key = "cached" + std::to_string(keys.draw(prng_));
-      return prng_.bernoulli(4, 5) ? Words{"CACHE.GET", "default", key}
-                                   : Words{"CACHE.PUT", "default", written = key, value};
+      if (prng_.bernoulli(4, 5)) {
+        return Words{"CACHE.GET", "default", key};
+      }
+      return Words{"CACHE.PUT", "default", written = key, value};
     });
     const Ran ran = run_closed_loop(store_.ports(), 200, {.seconds = seconds_}, requests);
     return {ran.operations, ran.seconds, read_back_of(written, value)};
@@ -178,7 +180,9 @@ class Scale {
     return [=, this] {
       uint64_t found = 0;
       for (const uint16_t port : store_.ports()) {
-        found += RedisClient(port).ask({"GET", key}) == bulk(value) ? 1 : 0;
+        if (RedisClient(port).ask({"GET", key}) == bulk(value)) {
+          ++found;
+        }
       }
       return Proof("nodes that return the last value", found, store_.ports().size());
     };
@@ -213,7 +217,9 @@ void measure_sizes(Report& report, const Arguments& arguments, const std::string
     const std::string id = "nodes" + std::to_string(nodes) + "_";
     const std::string what = std::to_string(nodes) + " nodes: ";
     (void)scale.measure(&Scale::keys);  // an unreported first run creates the keys
-    cost_us = nodes == 3 ? scale.median_of_keys().cpu_us : cost_us;
+    if (nodes == 3) {
+      cost_us = scale.median_of_keys().cpu_us;
+    }
     const Scaled keys = scale.median_of_keys();
     report.add({id + "cost", what + "CPU time of a pipelined SET, relative to 3 nodes",
                 keys.cpu_us / cost_us, "x", 1.3, Better::kLower, cost_note(keys)},

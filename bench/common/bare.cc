@@ -42,7 +42,9 @@ class Log {
 
   bool write_and_sync() {
     const auto size = static_cast<off_t>(data_.size());
-    at_ = at_ + size > kFileBytes ? 0 : at_;
+    if (at_ + size > kFileBytes) {
+      at_ = 0;
+    }
     const bool written =
         pwrite(fd_, data_.data(), data_.size(), at_) == size && fdatasync(fd_) == 0;
     at_ += size;

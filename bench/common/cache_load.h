@@ -26,8 +26,10 @@ inline Conversation::Heard hear_http(std::string_view answer, std::string_view& 
   }
   const bool is_found = answer.starts_with("HTTP/1.1 200");
   body = is_found ? http_body(answer) : std::string_view();
-  return is_found || answer.starts_with("HTTP/1.1 404") ? Conversation::Heard::kWhole
-                                                        : Conversation::Heard::kWrong;
+  if (is_found || answer.starts_with("HTTP/1.1 404")) {
+    return Conversation::Heard::kWhole;
+  }
+  return Conversation::Heard::kWrong;
 }
 
 // A read/write workload that detects stale reads. Writes are numbered, and each value starts with
@@ -63,7 +65,11 @@ class CacheLoad final : public Conversation {
 
   std::string_view next(size_t client) override {
     Question& question = asked_[client];
-    question.key = unread_.empty() ? zipf_.draw(prng_) : unread_.back();
+    if (unread_.empty()) {
+      question.key = zipf_.draw(prng_);
+    } else {
+      question.key = unread_.back();
+    }
     if (!unread_.empty()) {
       unread_.pop_back();
     }
@@ -103,7 +109,9 @@ class CacheLoad final : public Conversation {
           is_known ? acknowledged_[write] != 0 && acknowledged_[write] < question.replaced
                    : question.replaced != 0;
       require(!is_stale, "a read was stale");
-      found_ += is_known ? 1 : 0;
+      if (is_known) {
+        ++found_;
+      }
     } else {
       acknowledged_[question.write] = now_;
       replaced_[question.key] = std::max(replaced_[question.key], question.begun);

@@ -284,7 +284,9 @@ std::chrono::nanoseconds FixedRate::send_due(
     const std::function<void(size_t client, Time::time_point due)>& send) {
   while (!idle_.empty()) {
     const Time::time_point now = Time::now();
-    due_ = due_ == Time::time_point() ? now : due_;
+    if (due_ == Time::time_point()) {
+      due_ = now;
+    }
     if (due_ > now) {
       return std::min<std::chrono::nanoseconds>(due_ - now, wait_max);
     }

@@ -206,7 +206,10 @@ EtcdStore::EtcdStore(const std::string& directory) : Store(3) {
   const auto url = [](int port) { return "http://127.0.0.1:" + std::to_string(port); };
   std::string members;
   for (const uint16_t port : ports()) {
-    members += (members.empty() ? "" : ",") + std::to_string(port) + "=" + url(port + 100);
+    if (!members.empty()) {
+      members += ",";
+    }
+    members += std::to_string(port) + "=" + url(port + 100);
   }
   std::filesystem::create_directories(directory);
   for (const uint16_t port : ports()) {
@@ -258,9 +261,11 @@ Side etcd_locks(const EtcdStore& store, uint32_t clients) {
   const auto held = std::make_shared<std::vector<std::string>>(clients);  // each client's lock key
   const auto make = [held](size_t client) {
     const std::string& key = (*held)[client];
-    return key.empty() ? Calls::Call("/v3lockpb.Lock/Lock",
-                                     proto_field(1, digits_of(client)) + proto_field(2, client + 1))
-                       : Calls::Call("/v3lockpb.Lock/Unlock", proto_field(1, key));
+    if (key.empty()) {
+      return Calls::Call("/v3lockpb.Lock/Lock",
+                         proto_field(1, digits_of(client)) + proto_field(2, client + 1));
+    }
+    return Calls::Call("/v3lockpb.Lock/Unlock", proto_field(1, key));
   };
   const auto take = [held](size_t client, const std::string& message) {
     (*held)[client] = field_in(message, 2).bytes;

@@ -153,7 +153,10 @@ std::string RedisClient::ask(const Words& words) {
 }
 
 std::string RedisClient::try_ask(const Words& words) {
-  return send_all(descriptor_, command_of(words)) ? try_hear() : "";
+  if (!send_all(descriptor_, command_of(words))) {
+    return "";
+  }
+  return try_hear();
 }
 
 uint64_t RedisClient::ask_number(const Words& words) {
@@ -173,7 +176,9 @@ uint64_t RedisClient::ask_many(uint64_t count, const std::function<Words(uint64_
     }
     send(commands);
     for (; heard < sent; ++heard) {
-      matching += hear().starts_with(response) ? 1 : 0;
+      if (hear().starts_with(response)) {
+        ++matching;
+      }
     }
   }
   return matching;

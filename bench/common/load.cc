@@ -226,9 +226,11 @@ class Clients {
     } else {
       make_batch(first);
     }
-    command.group = options_.by_slot && options_.batch == 1
-                        ? host_.node->group_of_slot(slot_of(key_))
-                        : GroupId(1 + client % host_.node->groups());
+    if (options_.by_slot && options_.batch == 1) {
+      command.group = host_.node->group_of_slot(slot_of(key_));
+    } else {
+      command.group = GroupId(1 + client % host_.node->groups());
+    }
     command.body = body_;
     last_[client] = {command.group, first};
     ++in_flight_;
@@ -319,7 +321,9 @@ Proof find_keys(Host& host, const std::vector<StoredKey>& keys, std::string_view
         {stored.group, state::ServiceId::kKv, mode, body, Duration::seconds(kTimeoutSeconds)},
         [&](const Status& status, std::string_view answer, const state::Origin&) {
           require_done(status, answer);
-          found += answer.find(value) != std::string_view::npos ? 1 : 0;
+          if (answer.find(value) != std::string_view::npos) {
+            ++found;
+          }
           ++answered;
         });
   }

@@ -25,8 +25,10 @@ constexpr int kEventsMax = 128;
 constexpr auto kReconnectPause = std::chrono::milliseconds(20);
 
 bool is_good(LockProtocol protocol, const std::string& answer) {
-  return protocol == LockProtocol::kResp ? answer[0] == ':'
-                                         : answer.compare(0, 12, "HTTP/1.1 200") == 0;
+  if (protocol == LockProtocol::kResp) {
+    return answer[0] == ':';
+  }
+  return answer.compare(0, 12, "HTTP/1.1 200") == 0;
 }
 
 // ---- the resource -------------------------------------------------------------------------------
@@ -190,8 +192,10 @@ class LockLoad {
     return options_.name + "-" + std::to_string(worker.resource);
   }
   [[nodiscard]] std::string domain_of(const Worker& worker) const {
-    return options_.domains == 1 ? ""
-                                 : " DOMAIN " + std::to_string(worker.resource % options_.domains);
+    if (options_.domains == 1) {
+      return "";
+    }
+    return " DOMAIN " + std::to_string(worker.resource % options_.domains);
   }
 
   void acquire(Worker& worker) {
@@ -204,9 +208,11 @@ class LockLoad {
   void send_acquire(Worker& worker) {
     worker.releasing = false;
     worker.shared = prng_.below(100) < options_.shared_percent;
-    worker.resource = options_.own_resource
-                          ? worker.number
-                          : static_cast<uint32_t>(prng_.below(options_.resources));
+    if (options_.own_resource) {
+      worker.resource = worker.number;
+    } else {
+      worker.resource = static_cast<uint32_t>(prng_.below(options_.resources));
+    }
     if (options_.protocol == LockProtocol::kResp) {
       say(worker, "LOCK.ACQUIRE " + name_of(worker) + (worker.shared ? " SHARED " : " EXCLUSIVE ") +
                       owner_of(worker) + " LEASE " + std::to_string(kLeaseMillis) + " WAIT " +
@@ -353,7 +359,10 @@ std::optional<double> time_deadlock(const std::vector<uint16_t>& ports, uint64_t
   (void)victim.try_ask({"LOCK.CLOSE", owner});
   (void)victim.try_ask({"LOCK.CLOSE", owner, "DOMAIN", domain});
   const bool goes_on = (left_first ? right : left).try_hear()[0] == ':';
-  return have && found && goes_on ? std::optional(took_ms) : std::nullopt;
+  if (have && found && goes_on) {
+    return took_ms;
+  }
+  return std::nullopt;
 }
 
 }  // namespace quorate::bench

@@ -225,7 +225,10 @@ std::string quorate_program() {
   std::error_code ignored;
   const std::string beside =
       std::filesystem::read_symlink("/proc/self/exe", ignored).replace_filename("quorate");
-  return access(beside.c_str(), X_OK) == 0 ? beside : find_program("quorate");
+  if (access(beside.c_str(), X_OK) == 0) {
+    return beside;
+  }
+  return find_program("quorate");
 }
 
 std::string output_of(const std::string& command) {
@@ -300,7 +303,10 @@ RedisStore::RedisStore(const std::string& directory) : Store(1) {
 }
 
 std::unique_ptr<RedisStore> RedisStore::start(const std::string& directory) {
-  return find_program("redis-server").empty() ? nullptr : std::make_unique<RedisStore>(directory);
+  if (find_program("redis-server").empty()) {
+    return nullptr;
+  }
+  return std::make_unique<RedisStore>(directory);
 }
 
 std::string RedisStore::version() {
@@ -344,7 +350,10 @@ void QuorateStore::launch_node(uint16_t port) {
   };
   std::string members;
   for (const uint16_t member : ports_) {
-    members += (members.empty() ? "" : ",") + id_of(member) + "=" + advertised(member);
+    if (!members.empty()) {
+      members += ",";
+    }
+    members += id_of(member) + "=" + advertised(member);
   }
   const std::string own = directory_ + "/" + id_of(port);
   Words words = {quorate_program(),  "server",

@@ -85,8 +85,12 @@ class QueueLoad {
     }
     result_.seconds = seconds_between(begun_, std::max(progress_, begun_));
     for (const Message& message : messages_) {
-      result_.delivered += message.is_sent && message.deliveries > 0 ? 1 : 0;
-      result_.doubles += message.deliveries > 1 ? message.deliveries - 1 : 0;
+      if (message.is_sent && message.deliveries > 0) {
+        ++result_.delivered;
+      }
+      if (message.deliveries > 1) {
+        result_.doubles += message.deliveries - 1;
+      }
     }
     require(has_fault() || result_.doubles == 0, "a message was delivered twice");
     for (const QueueClient& worker : workers_) {
@@ -122,7 +126,10 @@ class QueueLoad {
   // failure, the recovery of every queue. On a slow machine, this may take longer than the
   // configured duration.
   [[nodiscard]] bool has_measured() const {
-    return options_.fault ? recovered_.size() == options_.queues : result_.settled > 0;
+    if (options_.fault) {
+      return recovered_.size() == options_.queues;
+    }
+    return result_.settled > 0;
   }
   [[nodiscard]] bool is_over() {
     const Time::time_point now = Time::now();
@@ -357,7 +364,9 @@ class QueueLoad {
     for (uint32_t n = 0; n < worker.batch.count; ++n) {
       Message& message = messages_[worker.batch.first - 1 + n];
       message.is_sent = true;
-      open_ += message.is_settled ? 0 : 1;
+      if (!message.is_settled) {
+        ++open_;
+      }
     }
     result_.sent += worker.batch.count;
     worker.batch = {};
@@ -397,7 +406,9 @@ class QueueLoad {
       Message& message = messages_[taken.number - 1];
       if (!std::exchange(message.is_settled, true)) {
         ++result_.settled;
-        open_ -= message.is_sent ? 1 : 0;
+        if (message.is_sent) {
+          --open_;
+        }
       }
     }
     worker.taken.clear();

@@ -53,7 +53,10 @@ struct QueueLoadResult {
   Histogram delivery;         // ns from when a message was due to be sent until a consumer has it
   [[nodiscard]] Proof proof() const { return {"messages delivered", delivered, sent}; }
   [[nodiscard]] double per_second() const {
-    return seconds > 0 ? static_cast<double>(settled) / seconds : 0;
+    if (seconds > 0) {
+      return static_cast<double>(settled) / seconds;
+    }
+    return 0;
   }
 };
 

@@ -144,7 +144,10 @@ void QueueWire::add_body(uint64_t number, std::string& out) const {
 
 uint64_t QueueWire::number_in(std::string_view text) {
   const size_t at = text.find(kMark);
-  return at == std::string_view::npos ? UINT64_MAX : number_at(text.substr(at + kMark.size()));
+  if (at == std::string_view::npos) {
+    return UINT64_MAX;
+  }
+  return number_at(text.substr(at + kMark.size()));
 }
 
 std::unique_ptr<QueueWire> http_wire(size_t bytes) { return std::make_unique<HttpWire>(bytes); }
@@ -229,9 +232,10 @@ struct Frame {
 };
 Frame frame_at(std::string_view text) {
   const size_t size = kHeadBytes + read_number(text, 3, 4) + 1;
-  return text.size() < kHeadBytes || text.size() < size
-             ? Frame()
-             : Frame{text[0], text.substr(kHeadBytes, size - kHeadBytes - 1), size};
+  if (text.size() < kHeadBytes || text.size() < size) {
+    return Frame();
+  }
+  return Frame{text[0], text.substr(kHeadBytes, size - kHeadBytes - 1), size};
 }
 
 class AmqpWire final : public QueueWire {
@@ -292,7 +296,10 @@ class AmqpWire final : public QueueWire {
   }
 
   size_t whole(Asked asked, std::string_view heard) override {
-    return asked == Asked::kSend ? confirmed(heard) : delivered(heard);
+    if (asked == Asked::kSend) {
+      return confirmed(heard);
+    }
+    return delivered(heard);
   }
   [[nodiscard]] bool is_good(std::string_view answer) const override {
     const Frame first = frame_at(answer);
@@ -358,9 +365,9 @@ class AmqpWire final : public QueueWire {
     size_t whole = 0;
     for (Frame frame = frame_at(heard); frame.size > 0; frame = frame_at(heard.substr(size))) {
       size += frame.size;
-      whole = frame.type == kBodyFrame || (frame.type == kMethodFrame && !frame.is(kDeliver))
-                  ? size
-                  : whole;
+      if (frame.type == kBodyFrame || (frame.type == kMethodFrame && !frame.is(kDeliver))) {
+        whole = size;
+      }
     }
     return whole;
   }
@@ -479,7 +486,9 @@ class NatsWire final : public QueueWire {
     for (Event event = event_at(heard); event.size > 0 && count < max;
          event = event_at(heard.substr(size))) {
       size += event.size;
-      count += event.is_message() ? 1 : 0;
+      if (event.is_message()) {
+        ++count;
+      }
       has_ended = has_ended || event.head.starts_with("HMSG ");
     }
     if (asked == Asked::kSend) {

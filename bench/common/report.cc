@@ -83,7 +83,10 @@ void allow_many_files() {
 std::string json_of(const std::vector<std::pair<std::string, double>>& metrics) {
   std::string out;
   for (const auto& [name, value] : metrics) {
-    out += (out.empty() ? "" : ", ") + quoted(name) + ": " + number(value);
+    if (!out.empty()) {
+      out += ", ";
+    }
+    out += quoted(name) + ": " + number(value);
   }
   return "{" + out + "}";
 }
@@ -150,7 +153,10 @@ double micros_since(Time::time_point begin) {
 }
 
 uint64_t nanos_between(Time::time_point begin, Time::time_point end) {
-  return end < begin ? 0 : static_cast<uint64_t>(std::chrono::nanoseconds(end - begin).count());
+  if (end < begin) {
+    return 0;
+  }
+  return static_cast<uint64_t>(std::chrono::nanoseconds(end - begin).count());
 }
 
 double seconds_between(Time::time_point begin, Time::time_point end) {
@@ -176,14 +182,16 @@ void Report::add(Row row, const Proof& proof) {
   require(std::isfinite(row.value), "the row " + row.id + " has no value");
   row.proof = proof.text();
   const bool barred = std::isfinite(row.bar);
-  const char* sign = !barred ? "" : row.better == Better::kHigher ? ">=" : "<=";
+  const char* sign = "";
+  const char* verdict = "";
+  if (barred) {
+    sign = row.better == Better::kHigher ? ">=" : "<=";
+    verdict = row.ok() ? "yes" : "NO";
+  }
   std::printf("%-28s %14s %-10s %3s %10s  %-4s %s%s%s; checked: %s\n", row.id.c_str(),
               number(row.value).c_str(), row.unit.c_str(), sign,
-              barred ? number(row.bar).c_str() : "none",
-              !barred    ? ""
-              : row.ok() ? "yes"
-                         : "NO",
-              row.what.c_str(), row.note.empty() ? "" : "; ", row.note.c_str(), row.proof.c_str());
+              barred ? number(row.bar).c_str() : "none", verdict, row.what.c_str(),
+              row.note.empty() ? "" : "; ", row.note.c_str(), row.proof.c_str());
   std::fflush(stdout);
   const auto now = std::chrono::steady_clock::now();
   char took[32];
@@ -222,22 +230,25 @@ void Report::tell_times() const {
 std::string Report::to_json() const {
   std::string out = "{\"bench\": " + quoted(name_) + ", \"machine\": {";
   for (size_t i = 0; i < facts_.size(); ++i) {
-    out += (i == 0 ? "" : ", ") + quoted(facts_[i].first) + ": " + quoted(facts_[i].second);
+    if (i != 0) {
+      out += ", ";
+    }
+    out += quoted(facts_[i].first) + ": " + quoted(facts_[i].second);
   }
   out += "}, \"rows\": [";
   for (size_t i = 0; i < rows_.size(); ++i) {
     const Row& row = rows_[i];
+    const char* verdict = "null";
+    if (std::isfinite(row.bar)) {
+      verdict = row.ok() ? "true" : "false";
+    }
     out += (i == 0 ? "\n" : ",\n");
     out += "  {\"id\": " + quoted(row.id) + ", \"what\": " + quoted(row.what) +
            ", \"value\": " + number(row.value) + ", \"unit\": " + quoted(row.unit) +
            ", \"bar\": " + number(row.bar) +
            ", \"better\": " + (row.better == Better::kHigher ? "\"higher\"" : "\"lower\"") +
-           ", \"ok\": " +
-           (!std::isfinite(row.bar) ? "null"
-            : row.ok()              ? "true"
-                                    : "false") +
-           ", \"note\": " + quoted(row.note) + ", \"proof\": " + quoted(row.proof) +
-           ", \"figures\": " + json_of(row.metrics) + "}";
+           ", \"ok\": " + verdict + ", \"note\": " + quoted(row.note) +
+           ", \"proof\": " + quoted(row.proof) + ", \"figures\": " + json_of(row.metrics) + "}";
   }
   return out + "\n]}\n";
 }

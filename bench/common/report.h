@@ -88,7 +88,13 @@ struct Arguments {
   template <class T>
   [[nodiscard]] T sized(T if_full, std::type_identity_t<T> if_quick,
                         std::type_identity_t<T> if_smallest) const {
-    return smallest ? if_smallest : quick ? if_quick : if_full;
+    if (smallest) {
+      return if_smallest;
+    }
+    if (quick) {
+      return if_quick;
+    }
+    return if_full;
   }
   // Returns true if the measurement `id` should run, because --only either selects it or was not
   // given. `id` may also be the common prefix of several rows that are measured together.

@@ -146,7 +146,10 @@ void add_ratio(Report& report, Row row, const std::vector<Measured>& measured) {
                 theirs.cpu_us);
   row.value = ours.per_second / theirs.per_second;
   row.unit = "x";
-  row.note += (row.note.empty() ? "" : "; ") + std::string(note);
+  if (!row.note.empty()) {
+    row.note += "; ";
+  }
+  row.note += std::string(note);
   row.metrics = {{"per_second", ours.per_second},
                  {"cpu_us", ours.cpu_us},
                  {"peer_per_second", theirs.per_second},

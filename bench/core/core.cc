@@ -477,7 +477,9 @@ void CoreBench::lease_reads() {
         ++refused;
         continue;
       }
-      found += state->get({}, key, here.now).found() ? 1 : 0;
+      if (state->get({}, key, here.now).found()) {
+        ++found;
+      }
     }
     host.loop.turn();
   }

@@ -376,7 +376,9 @@ class FollowerReads {
     for (const std::string& key : keys_) {
       api_.get({.key = key}, {.mode = {state::Consistency::kEventual, {}}},
                [&found](const Result<kv::Found>& result, const state::Origin&) {
-                 found += result.ok() ? 1 : 0;
+                 if (result.ok()) {
+                   ++found;
+                 }
                });
     }
     return found == keys_.size();
@@ -392,7 +394,9 @@ class FollowerReads {
                [this](const Result<kv::Found>& found, const state::Origin& origin) {
                  require_ok(found.status());
                  ++answered_;
-                 here_ += in_run_ && origin.node == NodeId(1) ? 1 : 0;
+                 if (in_run_ && origin.node == NodeId(1)) {
+                   ++here_;
+                 }
                });
     }
     took_.push_back(micros_since(begin) / kReadsOfRun);

@@ -372,7 +372,9 @@ class KvBench {
     double best = 0;
     std::string attempted;
     for (const SessionResult& result : results) {
-      best = millis_at(result.seconds, 999'000) <= kBarMs ? result.per_second : best;
+      if (millis_at(result.seconds, 999'000) <= kBarMs) {
+        best = result.per_second;
+      }
       std::snprintf(note, sizeof(note), "%s%u/s %.2f ms", attempted.empty() ? "" : ", ",
                     result.per_second, millis_at(result.seconds, 999'000));
       attempted += note;

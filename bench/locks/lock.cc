@@ -78,9 +78,11 @@ class LockBench {
     // held.
     options.name = "run" + std::to_string(++runs_);
     options.protocol = protocol;
-    options.ports = protocol == LockProtocol::kHttp
-                        ? store_->http_ports()
-                        : std::vector<uint16_t>{store_->leader_of_name(kDomain)};
+    if (protocol == LockProtocol::kHttp) {
+      options.ports = store_->http_ports();
+    } else {
+      options.ports = std::vector<uint16_t>{store_->leader_of_name(kDomain)};
+    }
     options.seconds = seconds();
     return options;
   }
@@ -196,7 +198,9 @@ class LockBench {
       double longest_ms = 0;
       for (int time = 0; time < times; ++time) {
         const std::optional<double> took_ms = time_deadlock(store_->ports(), ++runs_, domain);
-        resolved += took_ms ? 1 : 0;
+        if (took_ms) {
+          ++resolved;
+        }
         longest_ms = std::max(longest_ms, took_ms.value_or(0));
       }
       report_.add(
@@ -252,8 +256,12 @@ class LockBench {
         (void)a.try_ask({"LOCK.CLOSE", "a" + number});
         (void)b.try_hear();
         const std::string second = b.try_hear();
-        false_ones += first.starts_with("-DEADLOCK") ? 1 : 0;
-        false_ones += second.starts_with("-DEADLOCK") ? 1 : 0;
+        if (first.starts_with("-DEADLOCK")) {
+          ++false_ones;
+        }
+        if (second.starts_with("-DEADLOCK")) {
+          ++false_ones;
+        }
         granted += (first[0] == ':' ? 1 : 0) + (second[0] == ':' ? 1 : 0);
         (void)a.try_ask({"LOCK.CLOSE", "a" + number, "DOMAIN", other});
         (void)b.try_ask({"LOCK.CLOSE", "b" + number});

@@ -45,7 +45,9 @@ Proof find_workers(const QuorateStore& store) {
   uint64_t found = 0;
   const std::string workers = store.get("/v1/workers");
   for (uint32_t id = 0; id < kClientsAtOnce; ++id) {
-    found += workers.find("\"w" + std::to_string(id) + "\"") != std::string::npos ? 1 : 0;
+    if (workers.find("\"w" + std::to_string(id) + "\"") != std::string::npos) {
+      ++found;
+    }
   }
   return {"workers", found, kClientsAtOnce};
 }
@@ -106,7 +108,10 @@ class RedundancyBench {
     submitted_[run] += count;
     std::string tasks;
     for (uint64_t at = 0; at < count; ++at) {
-      tasks += (at == 0 ? "" : ",") + task_of(tasks_++);
+      if (at != 0) {
+        tasks += ",";
+      }
+      tasks += task_of(tasks_++);
     }
     return http_request("POST", "/v1/runs/" + run + "/tasks", R"({"tasks":[)" + tasks + "]}");
   }
