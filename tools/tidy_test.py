@@ -26,6 +26,8 @@ CLEAN = {
     "src/env/clock.h": HEADER + "#include \"base/ids.h\"\n",
     "src/raft/log.h": HEADER + "#include \"base/ids.h\"\n\nclass Log {};\n",
     "src/raft/log.cc": LOG,
+    "src/raft/choices.cc": LICENCE + "void f() {\n  RETURN_IF_ERROR(g(a ? 1 : 2, b ? 3 : 4));\n"
+                                     "  p.x = a ? x : 0;\n}\n",
     "src/raft/log_test.cc": LICENCE + "#include <gtest/gtest.h>\n#include \"raft/log.h\"\n"
                                       "#include \"testing/script.h\"\n\n"
                                       "TEST(log, a_gap_is_refused) { check(); }\n",
@@ -127,6 +129,18 @@ FAULTS = [
      "src/node/votes.cc:2: Votes::take(: say what the function does, and to what [words]"),
     ("?: as a statement", "src/node/votes.cc", LICENCE + "void f() { a ? g() : void(h()); }\n",
      "src/node/votes.cc:2: : void(: use if, not ?:, for a statement [words]"),
+    ("?: that skips a call", "src/raft/votes.cc",
+     LICENCE + "void f() { RETURN_IF_ERROR(a() ? g() : Status()); }\n",
+     "src/raft/votes.cc:2: use if, not ?:, in RETURN_IF_ERROR [conditions]"),
+    ("?: that keeps a value if false", "src/raft/votes.cc",
+     LICENCE + "void f() { p->x = a ? 1 : p->x; }\n",
+     "src/raft/votes.cc:2: use if, not ?:, to assign only in one case [conditions]"),
+    ("?: that keeps a value if true", "src/raft/votes.cc",
+     LICENCE + "void f() { x = a ? x : g(1, 2); }\n",
+     "src/raft/votes.cc:2: use if, not ?:, to assign only in one case [conditions]"),
+    ("a chain of ?:", "src/raft/votes.cc",
+     LICENCE + "void f() { g(a ? h(1, 2) : b ? 3 : 4); }\n",
+     "src/raft/votes.cc:2: use if, not ?:, for more than two cases [conditions]"),
 
     ("a function of 71 lines", "src/node/node.cc", long_function(71),
      "src/node/node.cc:2: f has 71 lines > 70 [size]"),
