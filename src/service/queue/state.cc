@@ -297,7 +297,7 @@ Status State::make_room(Queue& queue, const Load& load) {
     KeyParts parts;
     const bool is_key = parse_key(at.key(), parts);
     ASSERT(is_key);
-    if (course_of(queue, parts.id).state != MessageState::kInFlight) {
+    if (reader_of(queue).course_of(parts.id).state != MessageState::kInFlight) {
       oldest.push_back(parts.id);
       messages_over -= std::min<uint64_t>(messages_over, 1);
       const uint64_t bytes = at.record().size() + parsed<Stored>(at.record()).spilled.bytes;
@@ -377,7 +377,7 @@ Answer State::run(const Consume& command, const ApplyContext& context) {
   while (taken.size() < command.limit && !queue->turns.empty() &&
          expired < limits::kExpireItemsMax) {
     const MessageId id = queue->turns.first().id;
-    const Stored message = message_of(*queue, id);
+    const Stored message = reader_of(*queue).message_of(id);
     // The periodic removal of expired messages may be late, so check the TTL before delivery.
     if (message.expires_at <= context.at) {
       ++expired;
@@ -388,7 +388,7 @@ Answer State::run(const Consume& command, const ApplyContext& context) {
     if (!taken.empty() && bytes > limits::kScanBytesMax) {
       break;
     }
-    const Course before = course_of(*queue, id);
+    const Course before = reader_of(*queue).course_of(id);
     ++queue->counts().delivered;
     queue->counts().redelivered += before.deliveries == 0 ? 0 : 1;
     // A cluster restored from a backup numbers deliveries from token_floor on, so that a receipt
@@ -407,9 +407,10 @@ Answer State::run(const Consume& command, const ApplyContext& context) {
     touch(*queue);
     save_touched();  // write now: a later write would invalidate the views built below
   }
+  const QueueReader reader = reader_of(*queue);
   delivered.messages.reserve(taken.size());
   for (const auto& [id, course] : taken) {
-    delivered.messages.push_back(view(id, message_of(*queue, id), course));
+    delivered.messages.push_back(reader.view(id, reader.message_of(id), course));
   }
   return delivered;
 }
@@ -555,7 +556,7 @@ Answer State::run(const Redrive& command, const ApplyContext& context) {
     const std::string record = take_out_dead(*queue, id);
     (void)parse_dead(record, course, message);
     bytes += message.body_bytes();
-    fetch(message);
+    reader_of(*queue).fetch(message);
     const Spilled before = std::exchange(message.spilled, {});
     message.produced_at = context.at;
     message.expires_at = Stamp::never();  // a redriven message has no TTL
@@ -584,28 +585,6 @@ std::string State::due_command(Stamp now) const {
 }
 
 // ---- single messages ----------------------------------------------------------------------------
-
-Stored State::message_of(const Queue& queue, MessageId id) const {
-  const auto record = table_.find(key_of(Kind::kMessage, queue.record.number, id));
-  ASSERT(record.has_value());
-  return parsed<Stored>(*record);
-}
-
-Course State::course_of(const Queue& queue, MessageId id) const {
-  const auto record = table_.find(key_of(Kind::kCourse, queue.record.number, id));
-  return record.has_value() ? parsed<Course>(*record) : Course();
-}
-
-void State::fetch(Stored& message) const {
-  if (!message.spilled.none()) {
-    decode_spilled(spill_.read(message.spilled), message);
-  }
-}
-
-MessageView State::view(MessageId id, Stored message, const Course& course) const {
-  fetch(message);
-  return view_of(id, message, course);
-}
 
 void State::store_body(Stored& message) {
   if (message.body.size() > kInlineBytesMax) {
@@ -703,13 +682,13 @@ void State::leave_line(Queue& queue, MessageId id, std::string_view key) {
     return;
   }
   const MessageId first = *line->second.begin();
-  if (first > id && course_of(queue, first).state == MessageState::kWaiting) {
-    take_turn(queue, first, message_of(queue, first));
+  if (first > id && reader_of(queue).course_of(first).state == MessageState::kWaiting) {
+    take_turn(queue, first, reader_of(queue).message_of(first));
   }
 }
 
 void State::change(Queue& queue, MessageId id, const Course& course) {
-  change(queue, id, message_of(queue, id), course_of(queue, id), course);
+  change(queue, id, reader_of(queue).message_of(id), reader_of(queue).course_of(id), course);
 }
 
 void State::change(Queue& queue, MessageId id, const Stored& message, const Course& before,
@@ -757,8 +736,8 @@ std::string State::take_out_dead(Queue& queue, MessageId id) {
 // is purged or redriven.
 void State::bury(Queue& queue, MessageId id, Stamp at) {
   const std::string message(*table_.find(key_of(Kind::kMessage, queue.record.number, id)));
-  const std::string death = encode_death(course_of(queue, id), at);
-  const Spilled body = take_out(queue, id, course_of(queue, id));
+  const std::string death = encode_death(reader_of(queue).course_of(id), at);
+  const Spilled body = take_out(queue, id, reader_of(queue).course_of(id));
   ++queue.counts().died;
   if (MUTANT(queue_forgets_the_dead)) {
     return remove_body(body);
@@ -807,7 +786,7 @@ void State::run_first_due(const ApplyContext& context) {
   }
   // The message's delay or lease has ended. Keep its delivery number, so that the last consumer's
   // receipt stays valid until the message is delivered again.
-  Course course = course_of(queue, parts.id);
+  Course course = reader_of(queue).course_of(parts.id);
   const bool was_in_flight = course.state == MessageState::kInFlight;
   course.state = MessageState::kWaiting;
   course.until = Stamp();
@@ -821,7 +800,7 @@ void State::run_first_due(const ApplyContext& context) {
 // Returns the delivery state of the message, or nothing if the receipt is stale.
 std::optional<Course> State::course_by(const Queue* queue, const Receipt& receipt) const {
   const bool is_here = queue != nullptr && receipt.queue == queue->record.number;
-  const Course course = is_here ? course_of(*queue, receipt.message) : Course();
+  const Course course = is_here ? reader_of(*queue).course_of(receipt.message) : Course();
   const bool is_good = !course.delivery.none() &&
                        (course.delivery == receipt.delivery || MUTANT(queue_takes_stale_receipts));
   return is_good ? std::optional(course) : std::nullopt;
@@ -936,19 +915,9 @@ uint64_t State::ready(std::string_view subject) const {
 Answer State::answer(const Info& query) const {
   const Queue* const queue = find_staying(query.queue);
   if (queue == nullptr) {
-    return Status(Code::kNotFound, "there is no such queue");
+    return no_such_queue();
   }
-  QueueDetails details{.number = queue->record.number,
-                       .settings = queue->record.settings,
-                       .counts = queue->counts()};
-  const std::string prefix = prefix_of(Kind::kMessage, queue->record.number);
-  const Table::Cursor first = table_.at_or_after(prefix);
-  if (first.valid() && first.key().starts_with(prefix)) {
-    Stored oldest = parsed<Stored>(first.record());
-    fetch(oldest);
-    details.oldest = oldest.produced_at;
-  }
-  return details;
+  return reader_of(*queue).details();
 }
 
 Answer State::answer(const List& query) const {
@@ -972,39 +941,16 @@ Answer State::answer(const List& query) const {
 Answer State::answer(const Peek& query) const {
   const Queue* const queue = find_staying(query.queue);
   if (queue == nullptr) {
-    return Status(Code::kNotFound, "there is no such queue");
+    return no_such_queue();
   }
-  const uint64_t max = std::clamp<uint64_t>(query.limit, 1, limits::kBatchItemsMax);
-  const Kind kind = query.dead ? Kind::kDead : Kind::kMessage;
-  const std::string prefix = prefix_of(kind, queue->record.number);
-  MessagePage page;
-  size_t bytes = 0;  // an estimate for the page that is merged from all partitions
-  for (Table::Cursor at =
-           table_.at_or_after(key_of(kind, queue->record.number, query.after.next()));
-       at.valid() && at.key().starts_with(prefix); at.next()) {
-    KeyParts parts;
-    Stored message;
-    Course course;
-    const bool is_whole = parse_key(at.key(), parts) &&
-                          (kind == Kind::kDead ? parse_dead(at.record(), course, message)
-                                               : parse(at.record(), message));
-    ASSERT(is_whole);
-    bytes += (at.record().size() + message.spilled.bytes) * queue->record.settings.partitions;
-    if (page.messages.size() == max || (!page.messages.empty() && bytes > limits::kScanBytesMax)) {
-      page.more = true;
-      break;
-    }
-    course = kind == Kind::kDead ? course : course_of(*queue, parts.id);
-    page.messages.push_back(view(parts.id, message, course));
-  }
-  return page;
+  return reader_of(*queue).peek(query);
 }
 
 // Reports only this Raft group's partition of the queue. The caller (spread.h) merges all of them.
 Answer State::answer(const Partitions& query) const {
   const Queue* const queue = find_staying(query.queue);
   if (queue == nullptr) {
-    return Status(Code::kNotFound, "there is no such queue");
+    return no_such_queue();
   }
   return Places{{{.partition = queue->record.partition, .counts = queue->counts()}}};
 }
@@ -1019,103 +965,13 @@ Answer State::answer(const Stats&) const {
 }
 
 // ---- backup and restore -------------------------------------------------------------------------
-namespace {
-
-// Iterates over the live or the dead messages of a queue.
-class Walk {
- public:
-  Walk(const Table& table, Kind kind, QueueNumber queue, MessageId after)
-      : prefix_(prefix_of(kind, queue)), at_(table.at_or_after(key_of(kind, queue, after.next()))) {
-    parse_id();
-  }
-  // Returns the id of the current message, or an unset id after the last one.
-  [[nodiscard]] MessageId id() const { return id_; }
-  [[nodiscard]] std::string_view record() const { return at_.record(); }
-  void next() {
-    at_.next();
-    parse_id();
-  }
-
- private:
-  void parse_id() {
-    KeyParts parts;
-    const bool is_there = at_.valid() && at_.key().starts_with(prefix_);
-    const bool is_key = is_there && parse_key(at_.key(), parts);
-    ASSERT(is_key == is_there);
-    id_ = parts.id;
-  }
-
-  const std::string prefix_;
-  Table::Cursor at_;
-  MessageId id_;
-};
-
-}  // namespace
 
 Answer State::answer(const Copy& query) const {
   const Queue* const queue = find_staying(query.queue);
   if (queue == nullptr) {
-    return Status(Code::kNotFound, "there is no such queue");
+    return no_such_queue();
   }
-  Copied page{.through = query.through};
-  if (page.through.none()) {
-    if (!copy_messages(*queue, query.after, page)) {
-      page.more = true;
-      return page;
-    }
-    page.through = queue->record.last_message;
-  }
-  page.more = !copy_ids(*queue, query.after_id, page);
-  return page;
-}
-
-// Fills one page of a queue's backup with live and dead messages together, in the order of their
-// ids. A message keeps its id when it becomes a dead letter, so it is copied exactly once even if
-// that happens between two pages.
-bool State::copy_messages(const Queue& queue, MessageId after, Copied& page) const {
-  Walk living(table_, Kind::kMessage, queue.record.number, after);
-  Walk dead(table_, Kind::kDead, queue.record.number, after);
-  size_t bytes = 0;
-  while (!living.id().none() || !dead.id().none()) {
-    const bool is_dead = living.id().none() || (!dead.id().none() && dead.id() < living.id());
-    Walk& next = is_dead ? dead : living;
-    Stored message;
-    Course course;
-    const bool is_whole =
-        is_dead ? parse_dead(next.record(), course, message) : parse(next.record(), message);
-    ASSERT(is_whole);
-    bytes += next.record().size() + message.spilled.bytes;
-    if (page.messages.size() == limits::kBatchItemsMax ||
-        (!page.messages.empty() && bytes > limits::kScanBytesMax)) {
-      return false;
-    }
-    course = is_dead ? course : course_of(queue, next.id());
-    page.messages.push_back({view(next.id(), message, course), message.expires_at});
-    next.next();
-  }
-  return true;
-}
-
-bool State::copy_ids(const Queue& queue, std::string_view after, Copied& page) const {
-  const std::string prefix = prefix_of(Kind::kDedup, queue.record.number);
-  const std::string begin = key_of(Kind::kDedup, queue.record.number, after);
-  // The number of deduplication ids that still fit into this page of the backup.
-  size_t steps = limits::kBatchItemsMax;
-  for (Table::Cursor at = table_.at_or_after(begin); at.valid() && at.key().starts_with(prefix);
-       at.next()) {
-    if (at.key() == begin) {
-      continue;
-    }
-    if (steps-- == 0) {
-      return false;
-    }
-    KeyParts parts;
-    const bool is_key = parse_key(at.key(), parts);
-    ASSERT(is_key);
-    const DedupRecord dedup = parsed<DedupRecord>(at.record());
-    page.ids.push_back({parts.name, dedup.message, dedup.end});
-  }
-  return true;
+  return reader_of(*queue).copy(query);
 }
 
 Answer State::run(const Restore& command, const ApplyContext& context) {
@@ -1126,7 +982,7 @@ Answer State::run(const Restore& command, const ApplyContext& context) {
   RETURN_IF_ERROR(check_room(bytes));
   Queue* const queue = find_or_make(command.queue);
   if (queue == nullptr) {
-    return Status(Code::kQuotaExceeded, "the group has reached its limit of queues");
+    return too_many_queues();
   }
   for (const Restore::Message& message : command.messages) {
     put_back(*queue, message, context.at);
@@ -1173,101 +1029,13 @@ void State::put_back(Queue& queue, const Restore::Message& message, Stamp at) {
   (void)add(queue, stored, course);
 }
 
-// Snapshot and invariants of the queue machine.
-//
-// The snapshot has the format of a table snapshot (table.h), with one addition: if a message's body
-// is stored outside the table (in the Spill), the body follows the message's record.
+// ---- snapshots and invariants -------------------------------------------------------------------
 
-namespace {
-
-// The maximum size of one table entry in a snapshot, including the message body that follows it.
-constexpr size_t kImageEntryBytesMax = 2 * limits::kValueBytesMax;
-
-// Describes the next item in the bytes of a snapshot: a table entry or the snapshot's trailer.
-struct ImageEntry {
-  size_t bytes = 0;  // encoded size; 0 if the entry is incomplete or malformed
-  Spilled body = {};
-};
-
-Spilled body_of(std::string_view key, std::string_view record) {
-  KeyParts parts;
-  Stored message;
-  Course course;
-  if (!parse_key(key, parts)) {
-    return {};
-  }
-  const bool is_message = (parts.kind == Kind::kMessage && parse(record, message)) ||
-                          (parts.kind == Kind::kDead && parse_dead(record, course, message));
-  return is_message ? message.spilled : Spilled();
-}
-
-ImageEntry first_entry(std::string_view image) {
-  Reader reader(image);
-  const uint64_t key_bytes_and_one = reader.varint();
-  if (key_bytes_and_one == 0) {  // the trailer: a count and a digest
-    (void)reader.varint();
-    (void)reader.u64();
-    return {.bytes = reader.ok() ? image.size() - reader.left() : 0};
-  }
-  const uint64_t record_bytes = reader.varint();
-  const std::string_view key = reader.raw(static_cast<size_t>(key_bytes_and_one - 1));
-  const std::string_view record = reader.raw(static_cast<size_t>(record_bytes));
-  return reader.ok() ? ImageEntry{image.size() - reader.left(), body_of(key, record)}
-                     : ImageEntry();
-}
-
-// Wraps a snapshot of the table, and inserts the long message bodies, which are stored separately
-// in the Spill. The Spill is pinned meanwhile, because the snapshot still needs the bodies of
-// messages that are deleted after it began.
-class WithBodies final : public SnapshotSource {
- public:
-  WithBodies(Spill& spill, std::unique_ptr<SnapshotSource> table)
-      : spill_(spill), table_(std::move(table)) {
-    spill_.hold();
-  }
-  ~WithBodies() override {
-    table_.reset();
-    spill_.release();
-  }
-
-  // If a message body is corrupted on disk, the process is about to exit. Until then, next() keeps
-  // returning true, so that the damaged snapshot is never taken for complete.
-  bool next(size_t bytes_target, std::string& out) override {
-    if (left_.empty() && has_more_) {
-      piece_.clear();
-      has_more_ = table_->next(bytes_target, piece_);
-      left_ = piece_;
-    }
-    const size_t end = out.size() + bytes_target;
-    while (!left_.empty() && out.size() < end && !spill_.is_damaged()) {
-      const ImageEntry entry = first_entry(left_);
-      ASSERT(entry.bytes != 0, "a chunk of the table's snapshot ends inside an entry");
-      out.append(left_.substr(0, entry.bytes));
-      left_.remove_prefix(entry.bytes);
-      if (!entry.body.none()) {
-        (void)spill_.append(entry.body, out);
-      }
-    }
-    return has_more_ || !left_.empty() || spill_.is_damaged();
-  }
-
- private:
-  Spill& spill_;
-  std::unique_ptr<SnapshotSource> table_;
-  std::string piece_;
-  std::string_view left_;  // the unprocessed part of piece_
-  bool has_more_ = true;
-};
-
-}  // namespace
-
-std::unique_ptr<SnapshotSource> State::freeze() {
-  return std::make_unique<WithBodies>(spill_, table_.freeze());
-}
+std::unique_ptr<SnapshotSource> State::freeze() { return snapshot_of(table_, spill_); }
 
 void State::restore_begin() {
   table_.restore_begin();
-  restoring_.clear();
+  snapshot_.clear();
   spill_.clear();
   spill_end_ = 0;
   spilled_bytes_ = 0;
@@ -1279,31 +1047,17 @@ void State::restore_begin() {
 }
 
 Status State::restore_piece(std::string_view piece) {
-  restoring_.append(piece);
-  std::string_view left = restoring_;
-  Status status;
-  while (status.ok() && !left.empty()) {
-    const ImageEntry entry = first_entry(left);
-    const std::string_view rest = left.substr(entry.bytes);
-    const bool is_known = entry.bytes != 0 && rest.size() >= entry.body.bytes;
-    if (!is_known && left.size() <= kImageEntryBytesMax) {
-      break;  // the entry continues in the next piece
-    }
-    // Bytes that cannot be a valid entry are passed on too, so that the table reports the error.
-    status = restore_entry(is_known ? left.substr(0, entry.bytes) : left, entry.body,
-                           rest.substr(0, entry.body.bytes));
-    left = is_known ? rest.substr(entry.body.bytes) : std::string_view();
-  }
+  const Status status = snapshot_.parse(
+      piece, [this](const SnapshotParser::Entry& entry) { return restore_entry(entry); });
   if (!status.ok()) {
     restore_begin();
-    return status;
   }
-  restoring_.erase(0, restoring_.size() - left.size());
   return status;
 }
 
-Status State::restore_entry(std::string_view entry, const Spilled& body, std::string_view bytes) {
-  RETURN_IF_ERROR(table_.restore_piece(entry, this));
+Status State::restore_entry(const SnapshotParser::Entry& entry) {
+  const auto& [table_entry, body, bytes] = entry;
+  RETURN_IF_ERROR(table_.restore_piece(table_entry, this));
   if (body.none()) {
     return Status::success();
   }
@@ -1316,7 +1070,7 @@ Status State::restore_entry(std::string_view entry, const Spilled& body, std::st
 }
 
 Status State::restore_end() {
-  Status status = restoring_.empty()
+  Status status = snapshot_.is_between_entries()
                       ? table_.restore_end()
                       : Status(Code::kCorrupted, "the snapshot of the queues is truncated");
   if (status.ok()) {
@@ -1391,7 +1145,7 @@ bool State::restore_message(const KeyParts& parts, std::string_view record) {
     }
     // In a snapshot, a message comes before its delivery state, so it was first counted and indexed
     // as waiting. This record has its real state, so correct the counts and indexes.
-    message = message_of(queue, parts.id);
+    message = reader_of(queue).message_of(parts.id);
     leave(queue, parts.id, message, {});
     enter(queue, parts.id, message, course);
     return true;
@@ -1445,8 +1199,9 @@ void State::check_invariants() const {
     courses += parts.kind == Kind::kCourse ? 1 : 0;
     if (parts.kind == Kind::kMessage) {
       const Queue& queue = *numbers_.at(parts.queue);
-      const bool expires = message_of(queue, parts.id).expires_at != Stamp::never();
-      due += expires && course_of(queue, parts.id).state != MessageState::kInFlight ? 1 : 0;
+      const bool expires = reader_of(queue).message_of(parts.id).expires_at != Stamp::never();
+      due +=
+          expires && reader_of(queue).course_of(parts.id).state != MessageState::kInFlight ? 1 : 0;
     }
   }
   ASSERT(table_.size() == entries + courses);
@@ -1466,7 +1221,7 @@ void State::check_queue(const Queue& queue) const {
     KeyParts parts;
     (void)parse_key(at.key(), parts);
     const Stored message = parsed<Stored>(at.record());
-    const Course course = course_of(queue, parts.id);
+    const Course course = reader_of(queue).course_of(parts.id);
     const bool is_first = message.key.empty() || firsts.emplace(message.key, parts.id).second;
     in_lines += message.key.empty() ? 0 : 1;
     if (is_first && course.state == MessageState::kWaiting) {

@@ -28,7 +28,9 @@
 #include "base/status.h"
 #include "service/queue/answers.h"
 #include "service/queue/book.h"
+#include "service/queue/queue_reader.h"
 #include "service/queue/record.h"
+#include "service/queue/snapshot.h"
 #include "service/queue/spread.h"
 #include "service/queue/verbs.h"
 #include "state/due.h"
@@ -135,10 +137,9 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   [[nodiscard]] Status become_partition(Queue& queue, const Partitioned& command);
   void touch(Queue& queue);
   void save_touched();
+  [[nodiscard]] QueueReader reader_of(const Queue& queue) const { return {table_, spill_, queue}; }
 
   // The life cycle of a single message.
-  [[nodiscard]] Stored message_of(const Queue& queue, MessageId id) const;
-  [[nodiscard]] Course course_of(const Queue& queue, MessageId id) const;
   [[nodiscard]] MessageId add(Queue& queue, Stored message, const Course& course);
   void enter(Queue& queue, MessageId id, const Stored& message, const Course& course);
   void leave(Queue& queue, MessageId id, const Stored& message, const Course& course);
@@ -150,7 +151,7 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   // REQUIRES: `message` and `before` are what the table currently stores for `id`.
   void change(Queue& queue, MessageId id, const Stored& message, const Course& before,
               const Course& course);
-  void remove(Queue& queue, MessageId id) { remove(queue, id, course_of(queue, id)); }
+  void remove(Queue& queue, MessageId id) { remove(queue, id, reader_of(queue).course_of(id)); }
   void remove(Queue& queue, MessageId id, const Course& course) {
     remove_body(take_out(queue, id, course));
   }
@@ -163,11 +164,6 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   // message.
   void store_body(Stored& message);
   void remove_body(const Spilled& body);
-  // Long message bodies are stored apart from their records, in spill_, which can move them to
-  // disk. Loads the body if it is stored there.
-  void fetch(Stored& message) const;
-  // Returns the message as clients see it, after loading a separately stored body (fetch()).
-  [[nodiscard]] MessageView view(MessageId id, Stored message, const Course& course) const;
   [[nodiscard]] Status check_room(size_t bytes) const;
   void bury(Queue& queue, MessageId id, Stamp at);
   void give_back(Queue& queue, MessageId id, const Course& course, Stamp at);
@@ -190,11 +186,8 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   [[nodiscard]] std::optional<Course> course_by(const Queue* queue, const Receipt& receipt) const;
   [[nodiscard]] Status check_mark(const Queue* queue, const Fenced& command) const;
   [[nodiscard]] Status pass_fence(const Queue& queue, const Fence& fence, Stamp at);
-  // Backup and restore.
+  // Adds a message from a backup.
   void put_back(Queue& queue, const Restore::Message& message, Stamp at);
-  // Both functions add items to a page of a backup, and return false if not all of them fit.
-  [[nodiscard]] bool copy_messages(const Queue& queue, MessageId after, Copied& page) const;
-  [[nodiscard]] bool copy_ids(const Queue& queue, std::string_view after, Copied& page) const;
   // Returns the ids of the next batch of messages for Purge or Redrive. `kind` selects live or dead
   // messages. The batch has at most kExpireItemsMax ids. `through` is the largest id to include; if
   // the caller leaves it unset, this function sets `through` to the newest id.
@@ -202,8 +195,7 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
                                                 bool& more) const;
 
   bool on_restored(std::string_view key, std::string_view record) override;
-  [[nodiscard]] Status restore_entry(std::string_view entry, const Spilled& body,
-                                     std::string_view bytes);
+  [[nodiscard]] Status restore_entry(const SnapshotParser::Entry& entry);
   [[nodiscard]] bool restore_queue(std::string_view name, std::string_view record);
   [[nodiscard]] bool restore_message(const KeyParts& parts, std::string_view record);
   void check_queue(const Queue& queue) const;
@@ -212,7 +204,7 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   Spill spill_;                   // long message bodies
   const uint64_t bytes_max_;      // Options::bytes_max
   uint64_t spill_end_ = 0;        // the address after the last spilled body; stored in the table
-  std::string restoring_;         // an incomplete entry of the snapshot being restored
+  SnapshotParser snapshot_;       // for the snapshot being restored
   bool has_new_numbers_ = false;  // last_number_ or spill_end_ must be saved
   uint64_t spilled_bytes_ = 0;    // total size of the bodies in spill_; derived from the table
   // The timers for delays, leases and expiry, each with the key of its record in table_. This and

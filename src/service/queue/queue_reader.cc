@@ -1,0 +1,169 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "service/queue/queue_reader.h"
+
+#include <algorithm>
+#include <string>
+
+#include "base/assert.h"
+#include "base/limits.h"
+
+namespace quorate::service::queue {
+namespace {
+
+// Iterates over the live or the dead messages of a queue.
+class MessageCursor {
+ public:
+  MessageCursor(const Table& table, Kind kind, QueueNumber queue, MessageId after)
+      : prefix_(prefix_of(kind, queue)), at_(table.at_or_after(key_of(kind, queue, after.next()))) {
+    parse_id();
+  }
+  // Returns the id of the current message, or an unset id after the last one.
+  [[nodiscard]] MessageId id() const { return id_; }
+  [[nodiscard]] std::string_view record() const { return at_.record(); }
+  void next() {
+    at_.next();
+    parse_id();
+  }
+
+ private:
+  void parse_id() {
+    KeyParts parts;
+    const bool is_there = at_.valid() && at_.key().starts_with(prefix_);
+    const bool is_key = is_there && parse_key(at_.key(), parts);
+    ASSERT(is_key == is_there);
+    id_ = parts.id;
+  }
+
+  const std::string prefix_;
+  Table::Cursor at_;
+  MessageId id_;
+};
+
+}  // namespace
+
+Stored QueueReader::message_of(MessageId id) const {
+  const auto record = table_.find(key_of(Kind::kMessage, queue_.record.number, id));
+  ASSERT(record.has_value());
+  return parsed<Stored>(*record);
+}
+
+Course QueueReader::course_of(MessageId id) const {
+  const auto record = table_.find(key_of(Kind::kCourse, queue_.record.number, id));
+  return record.has_value() ? parsed<Course>(*record) : Course();
+}
+
+void QueueReader::fetch(Stored& message) const {
+  if (!message.spilled.none()) {
+    decode_spilled(spill_.read(message.spilled), message);
+  }
+}
+
+MessageView QueueReader::view(MessageId id, Stored message, const Course& course) const {
+  fetch(message);
+  return view_of(id, message, course);
+}
+
+QueueDetails QueueReader::details() const {
+  QueueDetails details{.number = queue_.record.number,
+                       .settings = queue_.record.settings,
+                       .counts = queue_.counts()};
+  const std::string prefix = prefix_of(Kind::kMessage, queue_.record.number);
+  const Table::Cursor first = table_.at_or_after(prefix);
+  if (first.valid() && first.key().starts_with(prefix)) {
+    Stored oldest = parsed<Stored>(first.record());
+    fetch(oldest);
+    details.oldest = oldest.produced_at;
+  }
+  return details;
+}
+
+MessagePage QueueReader::peek(const Peek& query) const {
+  const uint64_t max = std::clamp<uint64_t>(query.limit, 1, limits::kBatchItemsMax);
+  const Kind kind = query.dead ? Kind::kDead : Kind::kMessage;
+  const std::string prefix = prefix_of(kind, queue_.record.number);
+  MessagePage page;
+  size_t bytes = 0;  // an estimate for the page that is merged from all partitions
+  for (Table::Cursor at =
+           table_.at_or_after(key_of(kind, queue_.record.number, query.after.next()));
+       at.valid() && at.key().starts_with(prefix); at.next()) {
+    KeyParts parts;
+    Stored message;
+    Course course;
+    const bool is_whole = parse_key(at.key(), parts) &&
+                          (kind == Kind::kDead ? parse_dead(at.record(), course, message)
+                                               : parse(at.record(), message));
+    ASSERT(is_whole);
+    bytes += (at.record().size() + message.spilled.bytes) * queue_.record.settings.partitions;
+    if (page.messages.size() == max || (!page.messages.empty() && bytes > limits::kScanBytesMax)) {
+      page.more = true;
+      break;
+    }
+    course = kind == Kind::kDead ? course : course_of(parts.id);
+    page.messages.push_back(view(parts.id, message, course));
+  }
+  return page;
+}
+
+Copied QueueReader::copy(const Copy& query) const {
+  Copied page{.through = query.through};
+  if (page.through.none()) {
+    if (!copy_messages(query.after, page)) {
+      page.more = true;
+      return page;
+    }
+    page.through = queue_.record.last_message;
+  }
+  page.more = !copy_ids(query.after_id, page);
+  return page;
+}
+
+// Fills one page of a queue's backup with live and dead messages together, in the order of their
+// ids. A message keeps its id when it becomes a dead letter, so it is copied exactly once even if
+// that happens between two pages.
+bool QueueReader::copy_messages(MessageId after, Copied& page) const {
+  MessageCursor living(table_, Kind::kMessage, queue_.record.number, after);
+  MessageCursor dead(table_, Kind::kDead, queue_.record.number, after);
+  size_t bytes = 0;
+  while (!living.id().none() || !dead.id().none()) {
+    const bool is_dead = living.id().none() || (!dead.id().none() && dead.id() < living.id());
+    MessageCursor& next = is_dead ? dead : living;
+    Stored message;
+    Course course;
+    const bool is_whole =
+        is_dead ? parse_dead(next.record(), course, message) : parse(next.record(), message);
+    ASSERT(is_whole);
+    bytes += next.record().size() + message.spilled.bytes;
+    if (page.messages.size() == limits::kBatchItemsMax ||
+        (!page.messages.empty() && bytes > limits::kScanBytesMax)) {
+      return false;
+    }
+    course = is_dead ? course : course_of(next.id());
+    page.messages.push_back({view(next.id(), message, course), message.expires_at});
+    next.next();
+  }
+  return true;
+}
+
+bool QueueReader::copy_ids(std::string_view after, Copied& page) const {
+  const std::string prefix = prefix_of(Kind::kDedup, queue_.record.number);
+  const std::string begin = key_of(Kind::kDedup, queue_.record.number, after);
+  // The number of deduplication ids that still fit into this page of the backup.
+  size_t steps = limits::kBatchItemsMax;
+  for (Table::Cursor at = table_.at_or_after(begin); at.valid() && at.key().starts_with(prefix);
+       at.next()) {
+    if (at.key() == begin) {
+      continue;
+    }
+    if (steps-- == 0) {
+      return false;
+    }
+    KeyParts parts;
+    const bool is_key = parse_key(at.key(), parts);
+    ASSERT(is_key);
+    const DedupRecord dedup = parsed<DedupRecord>(at.record());
+    page.ids.push_back({parts.name, dedup.message, dedup.end});
+  }
+  return true;
+}
+
+}  // namespace quorate::service::queue

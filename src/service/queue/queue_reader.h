@@ -1,0 +1,46 @@
+// SPDX-License-Identifier: Apache-2.0
+// QueueReader: reads the stored messages of one queue, singly or in pages for clients and backups.
+//
+// The results contain views into the table and the spill. They are valid until the table changes or
+// Spill::end_reads() is called.
+#pragma once
+
+#include <string_view>
+
+#include "service/queue/answers.h"
+#include "service/queue/book.h"
+#include "service/queue/record.h"
+#include "service/queue/verbs.h"
+#include "state/spill.h"
+#include "state/table.h"
+
+namespace quorate::service::queue {
+
+class QueueReader {
+ public:
+  QueueReader(const Table& table, const Spill& spill, const Queue& queue)
+      : table_(table), spill_(spill), queue_(queue) {}
+
+  // REQUIRES: `id` is a live message.
+  [[nodiscard]] Stored message_of(MessageId id) const;
+  [[nodiscard]] Course course_of(MessageId id) const;
+  // Loads the body of the message if it is stored in the spill, which may read from disk.
+  void fetch(Stored& message) const;
+  // Returns the message as clients see it, including its body.
+  [[nodiscard]] MessageView view(MessageId id, Stored message, const Course& course) const;
+
+  [[nodiscard]] QueueDetails details() const;
+  [[nodiscard]] MessagePage peek(const Peek& query) const;
+  [[nodiscard]] Copied copy(const Copy& query) const;
+
+ private:
+  // Both functions add items to a page of a backup, and return false if not all of them fit.
+  [[nodiscard]] bool copy_messages(MessageId after, Copied& page) const;
+  [[nodiscard]] bool copy_ids(std::string_view after, Copied& page) const;
+
+  const Table& table_;
+  const Spill& spill_;
+  const Queue& queue_;
+};
+
+}  // namespace quorate::service::queue

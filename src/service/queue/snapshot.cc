@@ -1,0 +1,119 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "service/queue/snapshot.h"
+
+#include <utility>
+
+#include "base/assert.h"
+#include "base/limits.h"
+#include "service/queue/record.h"
+
+namespace quorate::service::queue {
+namespace {
+
+// The maximum size of one table entry in a snapshot, including the message body that follows it.
+constexpr size_t kImageEntryBytesMax = 2 * limits::kValueBytesMax;
+
+// Describes the next item in the bytes of a snapshot: a table entry or the snapshot's trailer.
+struct ImageEntry {
+  size_t bytes = 0;  // encoded size; 0 if the entry is incomplete or malformed
+  Spilled body = {};
+};
+
+ImageEntry first_entry(std::string_view image) {
+  Reader reader(image);
+  const uint64_t key_bytes_and_one = reader.varint();
+  if (key_bytes_and_one == 0) {  // the trailer: a count and a digest
+    (void)reader.varint();
+    (void)reader.u64();
+    return {.bytes = reader.ok() ? image.size() - reader.left() : 0};
+  }
+  const uint64_t record_bytes = reader.varint();
+  const std::string_view key = reader.raw(static_cast<size_t>(key_bytes_and_one - 1));
+  const std::string_view record = reader.raw(static_cast<size_t>(record_bytes));
+  return reader.ok() ? ImageEntry{image.size() - reader.left(), body_of(key, record)}
+                     : ImageEntry();
+}
+
+// Wraps a snapshot of the table, and inserts the long message bodies, which are stored separately
+// in the Spill. The Spill is pinned meanwhile, because the snapshot still needs the bodies of
+// messages that are deleted after it began.
+class WithBodies final : public SnapshotSource {
+ public:
+  WithBodies(Spill& spill, std::unique_ptr<SnapshotSource> table)
+      : spill_(spill), table_(std::move(table)) {
+    spill_.hold();
+  }
+  ~WithBodies() override {
+    table_.reset();
+    spill_.release();
+  }
+
+  // If a message body is corrupted on disk, the process is about to exit. Until then, next() keeps
+  // returning true, so that the damaged snapshot is never taken for complete.
+  bool next(size_t bytes_target, std::string& out) override {
+    if (left_.empty() && has_more_) {
+      piece_.clear();
+      has_more_ = table_->next(bytes_target, piece_);
+      left_ = piece_;
+    }
+    const size_t end = out.size() + bytes_target;
+    while (!left_.empty() && out.size() < end && !spill_.is_damaged()) {
+      const ImageEntry entry = first_entry(left_);
+      ASSERT(entry.bytes != 0, "a chunk of the table's snapshot ends inside an entry");
+      out.append(left_.substr(0, entry.bytes));
+      left_.remove_prefix(entry.bytes);
+      if (!entry.body.none()) {
+        (void)spill_.append(entry.body, out);
+      }
+    }
+    return has_more_ || !left_.empty() || spill_.is_damaged();
+  }
+
+ private:
+  Spill& spill_;
+  std::unique_ptr<SnapshotSource> table_;
+  std::string piece_;
+  std::string_view left_;  // the unprocessed part of piece_
+  bool has_more_ = true;
+};
+
+}  // namespace
+
+std::unique_ptr<SnapshotSource> snapshot_of(Table& table, Spill& spill) {
+  return std::make_unique<WithBodies>(spill, table.freeze());
+}
+
+Status SnapshotParser::parse(std::string_view piece, const OnEntry& on_entry) {
+  buffer_.append(piece);
+  std::string_view left = buffer_;
+  while (!left.empty()) {
+    const ImageEntry entry = first_entry(left);
+    const std::string_view rest = left.substr(entry.bytes);
+    const bool is_known = entry.bytes != 0 && rest.size() >= entry.body.bytes;
+    if (!is_known && left.size() <= kImageEntryBytesMax) {
+      break;  // the entry continues in the next piece
+    }
+    // Bytes that cannot be a valid entry are passed on too, so that the table reports the error.
+    const Entry next = {.table_entry = is_known ? left.substr(0, entry.bytes) : left,
+                        .body = entry.body,
+                        .body_bytes = rest.substr(0, entry.body.bytes)};
+    RETURN_IF_ERROR(on_entry(next));
+    left = is_known ? rest.substr(entry.body.bytes) : std::string_view();
+  }
+  buffer_.erase(0, buffer_.size() - left.size());
+  return Status::success();
+}
+
+Spilled body_of(std::string_view key, std::string_view record) {
+  KeyParts parts;
+  Stored message;
+  Course course;
+  if (!parse_key(key, parts)) {
+    return {};
+  }
+  const bool is_message = (parts.kind == Kind::kMessage && parse(record, message)) ||
+                          (parts.kind == Kind::kDead && parse_dead(record, course, message));
+  return is_message ? message.spilled : Spilled();
+}
+
+}  // namespace quorate::service::queue
