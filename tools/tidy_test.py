@@ -101,6 +101,8 @@ FAULTS = [
 
     ("a refusal known by its words", "src/node/votes.cc", LICENCE + 'bool b = s.message() == k;\n',
      "src/node/votes.cc:2: compare the Reason of a Status, not its message [errors]"),
+    ("a hand-made lifetime flag", "src/node/votes.cc", LICENCE + "std::shared_ptr<bool> alive;\n",
+     "src/node/votes.cc:2: use ObjectLifetime from base/lifetime.h [lifetime]"),
     ("a clock in a pure folder", "src/raft/votes.cc", LICENCE + "#include <chrono>\n",
      "src/raft/votes.cc:2: <chrono> in a pure folder [pure]"),
     ("a thread in a pure folder", "src/service/kv/expiry.cc", LICENCE + "#include <thread>\n",

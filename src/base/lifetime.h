@@ -3,8 +3,8 @@
 //
 //   timer_.defer(lifetime_.guard([this] { flush(); }));
 //
-// Make it the last member of the object, so that it ends before the other members are destroyed. A
-// destructor whose body may run callbacks must call end() first.
+// As the last member of an object, it ends before the other members are destroyed. A destructor
+// whose body may run callbacks must call end() first.
 //
 // Any thread may call guard() and observe() while the object exists. Only the thread that destroys
 // the object may run a guarded callback or test an Observer.

@@ -87,7 +87,7 @@ Node::~Node() {
 }
 
 void Node::shut_down() {
-  *alive_ = false;
+  lifetime_.end();
   net_.set_handler(nullptr);
   replicas_.for_each([](Group& each) { each.abandon(); });
 }
@@ -193,11 +193,9 @@ bool Node::send_and_flush() {
   send_out();
   if (!flushes_.is_under_way() && (wal.dirty() || flushes_.is_wanted())) {
     flushes_.begin(context_.now);
-    wal.flush([this, alive = alive_, has_groups = !founding_.is_pending()](const Status& status) {
-      if (*alive) {
-        flushed(status, has_groups);
-      }
-    });
+    wal.flush(lifetime_.guard([this, has_groups = !founding_.is_pending()](const Status& status) {
+      flushed(status, has_groups);
+    }));
   }
   return is_awaited;
 }

@@ -26,6 +26,7 @@
 #include <vector>
 
 #include "base/ids.h"
+#include "base/lifetime.h"
 #include "base/status.h"
 #include "node/cache/node_cache.h"
 #include "node/replica/founding.h"
@@ -207,7 +208,7 @@ class Node final : public state::Proposer,
   Instant judge_timestamps_at_;
   bool is_restarted_ = false;     // the data directory belonged to a cluster at the start
   std::vector<rpc::Item> items_;  // scratch space for the frame being read
-  std::shared_ptr<bool> alive_ = std::make_shared<bool>(true);
+  ObjectLifetime lifetime_;
 };
 
 }  // namespace quorate::node

@@ -100,7 +100,7 @@ Placement::Placement(Node& node, env::Clock& clock, env::Timer& timer, Placement
 }
 
 Placement::~Placement() {
-  *alive_ = false;
+  lifetime_.end();
   timer_.cancel(reconcile_timer_);
   node_.listeners().set_observer(nullptr);
   node_.requests().set_routes(nullptr);
@@ -116,14 +116,12 @@ void Placement::arm() {
     pause = options_.reconcile_interval;
   }
   reconcile_at_ = now + pause;
-  reconcile_timer_ = timer_.start(reconcile_at_, [this, alive = alive_] {
-    if (*alive) {
-      reconcile_timer_ = env::TimerId::kNone;
-      reconcile();
-      reconcile_took_ = clock_.now() - now_;
-      arm();
-    }
-  });
+  reconcile_timer_ = timer_.start(reconcile_at_, lifetime_.guard([this] {
+    reconcile_timer_ = env::TimerId::kNone;
+    reconcile();
+    reconcile_took_ = clock_.now() - now_;
+    arm();
+  }));
 }
 
 void Placement::hurry() {
@@ -631,12 +629,10 @@ void Placement::propose_at_level(const meta::Command& command, uint8_t level, Do
        .timeout = kSayTimeout,
        .level = level,
        .is_internal = is_internal},
-      [alive = alive_, done = std::move(done)](const Status& status, std::string_view answer,
+      lifetime_.guard([done = std::move(done)](const Status& status, std::string_view answer,
                                                const state::Origin&) mutable {
-        if (*alive) {
-          done(status.ok() ? meta::decode_answer(answer) : meta::Answer(status));
-        }
-      });
+        done(status.ok() ? meta::decode_answer(answer) : meta::Answer(status));
+      }));
 }
 
 void Placement::propose(const meta::Command& command, Done done, bool is_internal) {

@@ -28,13 +28,13 @@
 #pragma once
 
 #include <map>
-#include <memory>
 #include <set>
 #include <string>
 #include <vector>
 
 #include "base/function.h"
 #include "base/ids.h"
+#include "base/lifetime.h"
 #include "base/time.h"
 #include "env/clock.h"
 #include "env/timer.h"
@@ -182,7 +182,7 @@ class Placement {
   std::vector<meta::GroupReport> reports_;
   bool reporting_ = false;
   bool saying_ = false;
-  std::shared_ptr<bool> alive_ = std::make_shared<bool>(true);
+  ObjectLifetime lifetime_;
 };
 
 }  // namespace quorate::node

@@ -15,6 +15,7 @@
 #include <utility>
 
 #include "base/assert.h"
+#include "base/lifetime.h"
 
 namespace quorate::os {
 namespace {
@@ -118,28 +119,24 @@ class PlainEngine final : public Engine {
   explicit PlainEngine(Loop& loop) : loop_(loop) {}
 
   void schedule(const std::shared_ptr<FileState>& file) override {
-    if (alive_ == nullptr || std::exchange(file->scheduled, true)) {
+    if (lifetime_.has_ended() || std::exchange(file->scheduled, true)) {
       return;
     }
     files_.push_back(file);
     if (!std::exchange(deferred_, true)) {
-      loop_.defer(Loop::Phase::kDisk, [this, alive = std::weak_ptr<bool>(alive_)] {
-        if (!alive.expired()) {
-          run();
-        }
-      });
+      loop_.defer(Loop::Phase::kDisk, lifetime_.guard([this] { run(); }));
     }
   }
 
   void close() override {
-    alive_.reset();
+    lifetime_.end();
     files_.clear();
   }
 
  private:
   void run() {
     deferred_ = false;
-    const std::weak_ptr<bool> alive = alive_;
+    const ObjectLifetime::Observer alive = lifetime_.observe();
     std::vector<std::shared_ptr<FileState>> files;
     files.swap(files_);
     for (const std::shared_ptr<FileState>& file : files) {
@@ -158,7 +155,7 @@ class PlainEngine final : public Engine {
         }
       }
       const size_t failures = file->run_callbacks();
-      if (alive.expired()) {
+      if (!alive) {
         return;
       }
       counters_.failures += failures;
@@ -168,7 +165,7 @@ class PlainEngine final : public Engine {
   Loop& loop_;
   std::vector<std::shared_ptr<FileState>> files_;
   bool deferred_ = false;
-  std::shared_ptr<bool> alive_ = std::make_shared<bool>(true);  // reset by close()
+  ObjectLifetime lifetime_;  // ends in close()
 };
 
 }  // namespace
@@ -453,12 +450,9 @@ void Side::work() {
 void Side::work_at(Task& task) {
   Status status = task.job();
   if (task.done) {
-    loop_.post([alive = std::weak_ptr<bool>(alive_), done = std::move(task.done),
-                status = std::move(status)]() mutable {
-      if (!alive.expired()) {
-        done(std::move(status));
-      }
-    });
+    loop_.post(lifetime_.guard([done = std::move(task.done), status = std::move(status)]() mutable {
+      done(std::move(status));
+    }));
   }
 }
 

@@ -31,6 +31,7 @@
 
 #include "base/function.h"
 #include "base/histogram.h"
+#include "base/lifetime.h"
 #include "env/disk.h"
 #include "os/loop.h"
 
@@ -226,7 +227,7 @@ class Side {
   void work_at(Task& task);
 
   Loop& loop_;
-  std::shared_ptr<bool> alive_ = std::make_shared<bool>(true);
+  ObjectLifetime lifetime_;
   std::thread thread_;
   std::mutex mutex_;  // guards the members below
   std::condition_variable wake_;

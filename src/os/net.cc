@@ -10,6 +10,7 @@
 #include <vector>
 
 #include "base/assert.h"
+#include "base/lifetime.h"
 #include "base/limits.h"
 #include "base/prng.h"
 #include "os/link.h"
@@ -143,7 +144,7 @@ class Net::Core final : public LinkOwner {
   std::vector<std::shared_ptr<Link>> unflushed_;
   env::TimerId tick_timer_ = env::TimerId::kNone;
   env::TimerId accept_timer_ = env::TimerId::kNone;
-  const std::shared_ptr<bool> alive_ = std::make_shared<bool>(true);
+  ObjectLifetime lifetime_;
 };
 
 Net::Core::~Core() {
@@ -208,13 +209,10 @@ void Net::Core::accept() {
     return;
   }
   accepting_ = true;
-  acceptor_.async_accept(
-      [this, alive = std::weak_ptr<bool>(alive_)](const error_code& error, tcp::socket socket) {
-        if (!alive.expired()) {
-          accepting_ = false;
-          on_accept(error, std::move(socket));
-        }
-      });
+  acceptor_.async_accept(lifetime_.guard([this](const error_code& error, tcp::socket socket) {
+    accepting_ = false;
+    on_accept(error, std::move(socket));
+  }));
 }
 
 void Net::Core::on_accept(const error_code& error, tcp::socket socket) {
@@ -483,11 +481,7 @@ bool Net::Core::send(NodeId id, std::string frame, Link::Order order) {
   if (std::find(unflushed_.begin(), unflushed_.end(), link) == unflushed_.end()) {
     unflushed_.push_back(link);
     if (unflushed_.size() == 1) {
-      loop_.defer(Loop::Phase::kSend, [this, alive = std::weak_ptr<bool>(alive_)] {
-        if (!alive.expired()) {
-          flush();
-        }
-      });
+      loop_.defer(Loop::Phase::kSend, lifetime_.guard([this] { flush(); }));
     }
   }
   return true;
@@ -509,10 +503,10 @@ void Net::Core::withdraw() {
       links.push_back(peer.link);
     }
   }
-  const std::weak_ptr<bool> alive = alive_;
+  const ObjectLifetime::Observer alive = lifetime_.observe();
   for (const std::shared_ptr<Link>& link : links) {
     link->end(LinkEnd::kTwin);
-    if (alive.expired()) {
+    if (!alive) {
       return;
     }
   }
@@ -539,10 +533,10 @@ void Net::Core::tick() {
       }
     }
   }
-  const std::weak_ptr<bool> alive = alive_;
+  const ObjectLifetime::Observer alive = lifetime_.observe();
   for (const std::shared_ptr<Link>& link : links) {
     link->tick(silent_ticks_max);  // may close the link, and the handler may destroy this object
-    if (alive.expired()) {
+    if (!alive) {
       return;
     }
   }

@@ -8,10 +8,10 @@
 
 #include <cstdint>
 #include <functional>
-#include <memory>
 #include <string_view>
 #include <utility>
 
+#include "base/lifetime.h"
 #include "base/prng.h"
 #include "env/clock.h"
 #include "env/timer.h"
@@ -22,28 +22,6 @@
 namespace quorate::resp {
 
 class Connection;
-
-// Protects asynchronous callbacks from a destroyed object. Make it a member of that object, and
-// wrap each callback with guard(). The wrapped callback does nothing once the object is gone.
-class Alive {
- public:
-  Alive() = default;
-  Alive(const Alive&) = delete;
-  Alive& operator=(const Alive&) = delete;
-
-  template <class F>
-  [[nodiscard]] auto guard(F callback) const {
-    return [token = std::weak_ptr(token_),
-            callback = std::move(callback)](auto&&... arguments) mutable {
-      if (!token.expired()) {
-        callback(std::forward<decltype(arguments)>(arguments)...);
-      }
-    };
-  }
-
- private:
-  const std::shared_ptr<bool> token_ = std::make_shared<bool>();
-};
 
 struct Backend {
   // The revisions that one request has written in a Raft group.
@@ -97,7 +75,7 @@ struct Backend {
   Instant created_at = clock.now();
   uint64_t random_state = 0;
   redis::Lookups lookups = {};  // keyspace_hits and keyspace_misses of INFO
-  Alive lifetime = {};
+  ObjectLifetime lifetime = {};
 };
 
 }  // namespace quorate::resp

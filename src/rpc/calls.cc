@@ -20,11 +20,11 @@ constexpr size_t kCallHeaderBytes = 9;  // the call id (8 bytes) and the status 
 }  // namespace
 
 Calls::Answer::Answer(Calls* calls, NodeId peer, uint64_t id)
-    : calls_(calls), alive_(calls->alive_), peer_(peer), id_(id) {}
+    : calls_(calls), calls_alive_(calls->lifetime_.observe()), peer_(peer), id_(id) {}
 
 Calls::Answer& Calls::Answer::operator=(Answer&& other) noexcept {
   std::swap(calls_, other.calls_);
-  std::swap(alive_, other.alive_);
+  std::swap(calls_alive_, other.calls_alive_);
   std::swap(peer_, other.peer_);
   std::swap(id_, other.id_);
   return *this;
@@ -39,7 +39,7 @@ Calls::Answer::~Answer() {
 void Calls::Answer::send(const Status& status, std::string_view body) {
   ASSERT(calls_ != nullptr, "the response to this request was already sent");
   Calls* const calls = std::exchange(calls_, nullptr);
-  if (!alive_.expired()) {
+  if (calls_alive_) {
     calls->answered(peer_);
     calls->write_answer(peer_, id_, status, body);
   }
@@ -172,14 +172,14 @@ void Calls::on_link_down(NodeId peer) {
     }
   }
   counters_.unknown += lost.size();
-  const std::weak_ptr<bool> alive = alive_;
+  const ObjectLifetime::Observer alive = lifetime_.observe();
   for (const Key& key : lost) {
     end(key,
         Status(MUTANT(lost_call_is_called_failed) ? Code::kUnavailable : Code::kUnknownOutcome,
                "the link broke before a response arrived"),
         {});
     // The callback may have destroyed this object.
-    if (alive.expired()) {
+    if (!alive) {
       return;
     }
   }
@@ -213,12 +213,8 @@ void Calls::end_unsent(NodeId peer, uint64_t frame) {
 // Fails a call later, from the event loop. A failure to send is detected inside flush() or call(),
 // and running `done` there could re-enter these functions.
 void Calls::end_later(Done done, Status status) {
-  timer_.defer([alive = std::weak_ptr<bool>(alive_), done = std::move(done),
-                status = std::move(status)]() mutable {
-    if (!alive.expired()) {
-      done(status, {});
-    }
-  });
+  timer_.defer(lifetime_.guard(
+      [done = std::move(done), status = std::move(status)]() mutable { done(status, {}); }));
 }
 
 void Calls::end(const Key& key, const Status& status, std::string_view answer) {

@@ -28,6 +28,7 @@
 
 #include "base/function.h"
 #include "base/ids.h"
+#include "base/lifetime.h"
 #include "base/status.h"
 #include "env/clock.h"
 #include "env/timer.h"
@@ -108,7 +109,7 @@ class Calls {
     void send(const Status& status, std::string_view body);
 
     Calls* calls_ = nullptr;
-    std::weak_ptr<bool> alive_;
+    ObjectLifetime::Observer calls_alive_;
     NodeId peer_;
     uint64_t id_ = 0;
   };
@@ -184,7 +185,7 @@ class Calls {
   std::map<NodeId, size_t> serving_;                  // unanswered requests per peer
   std::map<NodeId, std::unique_ptr<Served>> served_;  // at most limits::kPeersMax
   Counters counters_;
-  std::shared_ptr<bool> alive_ = std::make_shared<bool>(true);
+  ObjectLifetime lifetime_;
 };
 
 }  // namespace quorate::rpc

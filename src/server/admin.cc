@@ -58,14 +58,14 @@ void CatchUp::ask(GroupId group) {
                .mode = {},
                .body = nothing,
                .timeout = Duration::seconds(2)},
-              [this, group, alive = alive_](const Status& status, std::string_view,
+              lifetime_.guard([this, group](const Status& status, std::string_view,
                                             const state::Origin& origin) {
-                if (*alive && doubts_.contains(group)) {
+                if (doubts_.contains(group)) {
                   Doubt& doubt = doubts_.at(group);
                   doubt.is_asked = status.ok();
                   doubt.target = status.ok() ? std::optional(origin.index) : std::nullopt;
                 }
-              });
+              }));
 }
 
 namespace {

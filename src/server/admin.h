@@ -4,11 +4,11 @@
 #pragma once
 
 #include <map>
-#include <memory>
 #include <optional>
 #include <string>
 #include <vector>
 
+#include "base/lifetime.h"
 #include "base/metrics.h"
 #include "env/clock.h"
 #include "http/admin.h"
@@ -39,7 +39,6 @@ class CatchUp {
  public:
   // `node` must outlive this object.
   explicit CatchUp(node::Node& node) : node_(node) {}
-  ~CatchUp() { *alive_ = false; }
   CatchUp(const CatchUp&) = delete;
   CatchUp& operator=(const CatchUp&) = delete;
 
@@ -61,7 +60,7 @@ class CatchUp {
 
   node::Node& node_;
   std::map<GroupId, Doubt> doubts_;
-  std::shared_ptr<bool> alive_ = std::make_shared<bool>(true);
+  ObjectLifetime lifetime_;
 };
 
 class NodeAdmin final : public http::Admin {

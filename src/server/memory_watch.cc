@@ -95,10 +95,10 @@ void MemoryWatch::set_cluster_limit(uint64_t bytes, UniqueFunction<void(const St
                        "the machine or control group of this node has room for at most " +
                            std::to_string(limits_.highest) + " bytes"));
   }
-  const std::weak_ptr alive(shrinking_);
+  const ObjectLifetime::Observer alive = lifetime_.observe();
   auto on_stored = [this, alive, bytes, done = std::move(done)](
                        const meta::Answer& stored, const state::Origin& origin) mutable {
-    if (stored.ok() && !alive.expired()) {
+    if (stored.ok() && alive) {
       cluster_limit_ = bytes;
       cluster_limit_index_ = origin.index;
       check(parts_.node.group_ids());
@@ -111,7 +111,7 @@ void MemoryWatch::set_cluster_limit(uint64_t bytes, UniqueFunction<void(const St
                 const Result<meta::Command> command = limit_command(found, bytes);
                 if (!command.ok()) {
                   on_stored(command.status(), {});
-                } else if (!alive.expired()) {
+                } else if (alive) {
                   meta_.apply(*command, std::move(on_stored));
                 }
               });
@@ -154,25 +154,22 @@ void MemoryWatch::update_limit() {
 bool MemoryWatch::confirm_limit() {
   if (now_ + kConfirmationLifetime / 2 >= confirmed_until_ &&
       !std::exchange(is_confirming_, true)) {
-    meta_.query(
-        meta::GetObject{state::ServiceId::kNode, kLimitObject}, {},
-        [this, alive = std::weak_ptr(shrinking_), asked_at = now_](const meta::Answer& found,
-                                                                   const state::Origin& origin) {
-          if (alive.expired()) {
-            return;
-          }
-          is_confirming_ = false;
-          const auto* const stored = found.ok() ? std::get_if<meta::ObjectFound>(&*found) : nullptr;
-          cannot_confirm_ = stored == nullptr && found.status().code() != Code::kNotFound;
-          if (stored != nullptr && origin.index >= cluster_limit_index_ &&
-              read_whole(stored->object.options, cluster_limit_)) {
-            cluster_limit_index_ = origin.index;
-          }
-          if (!cannot_confirm_) {
-            confirmed_until_ = asked_at + kConfirmationLifetime;
-          }
-        },
-        /*is_internal=*/true);
+    meta_.query(meta::GetObject{state::ServiceId::kNode, kLimitObject}, {},
+                lifetime_.guard([this, asked_at = now_](const meta::Answer& found,
+                                                        const state::Origin& origin) {
+                  is_confirming_ = false;
+                  const auto* const stored =
+                      found.ok() ? std::get_if<meta::ObjectFound>(&*found) : nullptr;
+                  cannot_confirm_ = stored == nullptr && found.status().code() != Code::kNotFound;
+                  if (stored != nullptr && origin.index >= cluster_limit_index_ &&
+                      read_whole(stored->object.options, cluster_limit_)) {
+                    cluster_limit_index_ = origin.index;
+                  }
+                  if (!cannot_confirm_) {
+                    confirmed_until_ = asked_at + kConfirmationLifetime;
+                  }
+                }),
+                /*is_internal=*/true);
     update_limit();  // the read may have completed synchronously with a new limit
   }
   return now_ < confirmed_until_;
@@ -232,18 +229,15 @@ void MemoryWatch::evict(const std::vector<GroupId>& groups) {
     const auto* const keys =
         state::typed<kv::State>(parts_.node.peek(id, state::ServiceId::kKv).machine);
     const uint64_t evictable = keys == nullptr ? 0 : keys->memory().evictable_bytes;
-    if (evictable == 0 || !shrinking_->insert(id).second) {
+    if (evictable == 0 || !shrinking_.insert(id).second) {
       continue;
     }
     const kv::Shrink shrink =
         keys->shrink_by(1 + static_cast<uint64_t>(part * static_cast<double>(evictable)));
     // Errors are ignored, because the next poll requests eviction again.
-    parts_.kv.send_control(id, shrink, {.timeout = kShrinkTimeout},
-                           [id, weak = std::weak_ptr(shrinking_)](const auto&, const auto&) {
-                             if (const auto shrinking = weak.lock()) {
-                               shrinking->erase(id);
-                             }
-                           });
+    parts_.kv.send_control(
+        id, shrink, {.timeout = kShrinkTimeout},
+        lifetime_.guard([this, id](const auto&, const auto&) { shrinking_.erase(id); }));
   }
 }
 

@@ -12,12 +12,12 @@
 
 #include <array>
 #include <cstdint>
-#include <memory>
 #include <optional>
 #include <set>
 #include <vector>
 
 #include "base/function.h"
+#include "base/lifetime.h"
 #include "base/metrics.h"
 #include "kv/api.h"
 #include "meta/api.h"
@@ -99,9 +99,8 @@ class MemoryWatch {
   uint64_t bytes_max_ = 0;
   Usage usage_;
   node::Node::ServiceSet refused_;
-  // The groups with an eviction command (kv::Shrink) in flight. Callbacks hold a weak pointer to
-  // this set, to detect that the MemoryWatch has been destroyed.
-  const std::shared_ptr<std::set<GroupId>> shrinking_ = std::make_shared<std::set<GroupId>>();
+  // The groups with an eviction command (kv::Shrink) in flight.
+  std::set<GroupId> shrinking_;
   uint64_t evicted_keys_logged_ = 0;
   uint64_t used_peak_ = 0;
   Instant next_eviction_log_at_;
@@ -113,6 +112,7 @@ class MemoryWatch {
   Instant busy_at_;  // when the node last wrote to its log or to a snapshot
   std::optional<os::HeapSweep> sweep_;
   Instant next_check_at_;
+  ObjectLifetime lifetime_;
 };
 
 }  // namespace quorate::server

@@ -300,7 +300,7 @@ Done Api<M>::reader(OnAnswer<Answer>& done) {
         return fail_call(done, status, origin);
       }
       typename M::Answer said = read_answer<typename M::Answer>(answer);
-      if (const auto* const wrong = std::get_if<typename M::Misplaced>(&said); wrong && *alive) {
+      if (const auto* const wrong = std::get_if<typename M::Misplaced>(&said); wrong && alive) {
         spread_.learn(*wrong, origin.group);
       }
       done(chosen<Answer>(said), origin);
@@ -376,7 +376,7 @@ void Api<M>::step(std::shared_ptr<Steps<V>> steps, const CallOptions& options) {
   propose(*steps->verb, {.timeout = timeout, .key = options.key},
           [this, steps, timeout, alive = waiters().alive()](
               const Result<typename V::Answer>& answer, const Origin& origin) {
-            if (!*alive) {
+            if (!alive) {
               return;
             }
             if (!answer.ok()) {
@@ -450,7 +450,7 @@ Waiters::Wait Api<M>::wait_at(GroupId group, std::shared_ptr<Kept<V>> kept, Send
   const auto heard = [this, kept, send, alive = waiters().alive()](
                          uint64_t id, const Result<typename V::Answer>& answer,
                          const Origin& origin) {
-    if (!*alive) {
+    if (!alive) {
       return;
     }
     if constexpr (Spreading<M>) {

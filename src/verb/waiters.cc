@@ -36,7 +36,7 @@ Waiters::Waiters(Proposer& proposer, ServiceId service, size_t max)
     : proposer_(proposer), service_(service), size_max_(max) {}
 
 Waiters::~Waiters() {
-  *alive_ = false;
+  lifetime_.end();
   if (last_id_ != 0) {
     proposer_.remove_listener(*this);
   }
@@ -520,26 +520,24 @@ void Waiters::ask_leader(GroupId id) {
   }
   group.is_asked = true;
   const std::string query = encode_ready_query(*subjects);
-  proposer_.query({.group = id, .service = service_, .mode = kWithNotification, .body = query},
-                  [this, id, subjects, alive = alive_](
-                      const Status& status, std::string_view answer, const Origin& origin) {
-                    if (!*alive) {
-                      return;
-                    }
-                    groups_[id].is_asked = false;
-                    if (status.ok()) {
-                      wake();
-                    } else {
-                      ask_soon(groups_[id]);
-                    }
-                    std::vector<uint64_t> ready;
-                    if (status.ok()) {
-                      ready = decode_ready_answer(answer, subjects->size());
-                    }
-                    for (size_t at = 0; at < ready.size(); ++at) {
-                      serve(id, (*subjects)[at], ready[at], origin.index);
-                    }
-                  });
+  proposer_.query(
+      {.group = id, .service = service_, .mode = kWithNotification, .body = query},
+      lifetime_.guard([this, id, subjects](const Status& status, std::string_view answer,
+                                           const Origin& origin) {
+        groups_[id].is_asked = false;
+        if (status.ok()) {
+          wake();
+        } else {
+          ask_soon(groups_[id]);
+        }
+        std::vector<uint64_t> ready;
+        if (status.ok()) {
+          ready = decode_ready_answer(answer, subjects->size());
+        }
+        for (size_t at = 0; at < ready.size(); ++at) {
+          serve(id, (*subjects)[at], ready[at], origin.index);
+        }
+      }));
 }
 
 }  // namespace quorate::verb

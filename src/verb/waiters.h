@@ -27,6 +27,7 @@
 
 #include "base/function.h"
 #include "base/ids.h"
+#include "base/lifetime.h"
 #include "base/time.h"
 #include "state/proposer.h"
 #include "verb/polled.h"
@@ -89,7 +90,7 @@ class Waiters final : public Polled, private AppliedListener {
   // for the first time.
   [[nodiscard]] size_t waiting() const { return ends_.size() - more_ends_; }
   // Becomes false when this object is destroyed. Responses may arrive after that.
-  [[nodiscard]] std::shared_ptr<const bool> alive() const { return alive_; }
+  [[nodiscard]] ObjectLifetime::Observer alive() const { return lifetime_.observe(); }
 
  private:
   // The waits of a client that can be served by any of several groups (add_any()), in the order in
@@ -172,7 +173,7 @@ class Waiters final : public Polled, private AppliedListener {
   // A client that waits in several groups has several elements in ends_; this counts the extra
   // ones, so that waiting() counts each client once.
   size_t more_ends_ = 0;
-  std::shared_ptr<bool> alive_ = std::make_shared<bool>(true);
+  ObjectLifetime lifetime_;
   // The most recently assigned wait id. It is zero until the first wait, at which this object
   // starts to listen for applied log entries (see next_id()).
   uint64_t last_id_ = 0;

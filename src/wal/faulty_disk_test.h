@@ -16,6 +16,7 @@
 #include <vector>
 
 #include "base/assert.h"
+#include "base/lifetime.h"
 #include "base/prng.h"
 #include "env/disk.h"
 #include "env/timer.h"
@@ -267,17 +268,17 @@ class FaultyFile final : public env::File {
     if (status.ok() && sync == env::Sync::kData) {
       status = disk_.count("sync");
     }
-    disk_.loop_.post([this, alive = std::weak_ptr<int>(alive_), sync, life = life_,
-                      status = std::move(status), done = std::move(done)]() mutable {
-      if (alive.expired() || life != disk_.life_) {
-        return;
-      }
-      if (status.ok() && sync == env::Sync::kData) {
-        ++disk_.syncs_;
-        FaultyDisk::sync(*node_);
-      }
-      done(std::move(status));
-    });
+    disk_.loop_.post(lifetime_.guard(
+        [this, sync, life = life_, status = std::move(status), done = std::move(done)]() mutable {
+          if (life != disk_.life_) {
+            return;
+          }
+          if (status.ok() && sync == env::Sync::kData) {
+            ++disk_.syncs_;
+            FaultyDisk::sync(*node_);
+          }
+          done(std::move(status));
+        }));
   }
   void write_aside(uint64_t offset, std::string bytes, env::Sync sync, WriteDone done) override {
     ASSERT(offset % kBlockBytes == 0 && bytes.size() % kBlockBytes == 0, "whole blocks");
@@ -308,7 +309,7 @@ class FaultyFile final : public env::File {
   FaultyDisk& disk_;
   std::shared_ptr<FaultyDisk::Node> node_;
   uint64_t life_;
-  std::shared_ptr<int> alive_ = std::make_shared<int>(0);
+  ObjectLifetime lifetime_;
 };
 
 inline Result<std::unique_ptr<env::File>> FaultyDisk::open(const std::string& path,

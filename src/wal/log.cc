@@ -569,11 +569,7 @@ void Log::flush(FlushDone done) {
   // anyway, because it must never run before this function returns.
   deferred_.push_back(std::move(done));
   if (deferred_.size() == 1) {
-    timer_.defer([this, alive = std::weak_ptr<bool>(alive_)] {
-      if (!alive.expired()) {
-        call(std::exchange(deferred_, {}), failed_);
-      }
-    });
+    timer_.defer(lifetime_.guard([this] { call(std::exchange(deferred_, {}), failed_); }));
   }
 }
 
@@ -738,9 +734,9 @@ void Log::finish_waiting() {
     done.push_back(std::move(waiting_.front().done));
     waiting_.pop_front();
   }
-  const std::weak_ptr<bool> alive = alive_;
+  const ObjectLifetime::Observer alive = lifetime_.observe();
   call(std::move(done), Status::success());
-  if (!alive.expired()) {
+  if (alive) {
     start_write();
   }
 }
@@ -758,19 +754,15 @@ void Log::fail(Status status) {
   for (FlushDone& each : done) {
     deferred_.push_back(std::move(each));
   }
-  timer_.defer([this, alive = std::weak_ptr<bool>(alive_)] {
-    if (!alive.expired()) {
-      call(std::exchange(deferred_, {}), failed_);
-    }
-  });
+  timer_.defer(lifetime_.guard([this] { call(std::exchange(deferred_, {}), failed_); }));
 }
 
 void Log::call(std::vector<FlushDone> callbacks, const Status& status) {
   const Status answer = status;
-  const std::weak_ptr<bool> alive = alive_;
+  const ObjectLifetime::Observer alive = lifetime_.observe();
   for (FlushDone& done : callbacks) {
     done(answer);
-    if (alive.expired()) {
+    if (!alive) {
       return;  // the callback has destroyed the log
     }
   }

@@ -26,6 +26,7 @@
 #include <vector>
 
 #include "base/bytes.h"
+#include "base/lifetime.h"
 #include "wal/format.h"
 #include "wal/group_log.h"
 #include "wal/recovery.h"
@@ -241,7 +242,7 @@ class Log final : public Wal {
   bool sync_due_ = false;
   Item item_;  // the item being built; reused to avoid allocations
   Stats stats_;
-  std::shared_ptr<bool> alive_ = std::make_shared<bool>(true);
+  ObjectLifetime lifetime_;
 };
 
 }  // namespace quorate::wal

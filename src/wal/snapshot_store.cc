@@ -14,6 +14,7 @@
 #include "base/assert.h"
 #include "base/codec.h"
 #include "base/crc.h"
+#include "base/lifetime.h"
 #include "base/limits.h"
 #include "base/mutant.h"
 #include "wal/persistent_read.h"
@@ -53,7 +54,7 @@ struct Part {
   Part(SnapshotInfo info, std::unique_ptr<env::File> opened)
       : file(std::move(info), std::move(opened), GrowingSnapshot::Rest::kInFile) {}
   GrowingSnapshot file;
-  std::shared_ptr<bool> wanted = std::make_shared<bool>(true);
+  ObjectLifetime lifetime;
 };
 
 class Store final : public SnapshotStore {
@@ -77,7 +78,7 @@ class Store final : public SnapshotStore {
   // Renames a complete, synced file from its temporary name (with `suffix`) to its final name, in
   // the background. `wanted` tracks the caller's lifetime: if the caller is destroyed before the
   // rename completes, the file is removed.
-  void publish(const SnapshotInfo& info, std::string_view suffix, std::weak_ptr<bool> wanted,
+  void publish(const SnapshotInfo& info, std::string_view suffix, ObjectLifetime::Observer wanted,
                Done done);
 
  private:
@@ -101,7 +102,7 @@ class Store final : public SnapshotStore {
   std::map<GroupId, Wholes> wholes_;
   std::map<GroupId, Part> parts_;
   std::multiset<std::string> settling_;  // names with a rename in progress
-  std::shared_ptr<bool> alive_ = std::make_shared<bool>(true);
+  ObjectLifetime lifetime_;
 };
 
 class FileWriter final : public SnapshotWriter {
@@ -126,7 +127,7 @@ class FileWriter final : public SnapshotWriter {
         return;
       }
       finished_ = true;  // the store owns the file from here on
-      store_.publish(file_->info(), kNewSuffix, wanted_, std::move(done));
+      store_.publish(file_->info(), kNewSuffix, lifetime_.observe(), std::move(done));
     });
   }
 
@@ -135,7 +136,7 @@ class FileWriter final : public SnapshotWriter {
   const std::string name_;
   std::optional<GrowingSnapshot> file_;
   bool finished_ = false;
-  std::shared_ptr<bool> wanted_ = std::make_shared<bool>(true);
+  ObjectLifetime lifetime_;
 };
 
 class FileReader final : public SnapshotReader {
@@ -278,8 +279,8 @@ Status Store::publish_now(const SnapshotInfo& info, std::string_view suffix) {
 // The caller may be destroyed during the rename, because its group is removed or a snapshot arrives
 // from the leader. settled() then deletes the renamed file, unless a snapshot with the same index
 // and term, and thus the same file name, is stored or being published.
-void Store::publish(const SnapshotInfo& info, std::string_view suffix, std::weak_ptr<bool> wanted,
-                    Done done) {
+void Store::publish(const SnapshotInfo& info, std::string_view suffix,
+                    ObjectLifetime::Observer wanted, Done done) {
   if (MUTANT(snapshot_counts_before_rename_sync)) {
     done(publish_now(info, suffix));
     return;
@@ -287,12 +288,12 @@ void Store::publish(const SnapshotInfo& info, std::string_view suffix, std::weak
   const std::string name = name_of(info);
   settling_.insert(name);
   disk_.rename_durably(path(name + std::string(suffix)), path(name),
-                       [this, alive = std::weak_ptr<bool>(alive_), info, suffix, wanted,
+                       [this, alive = lifetime_.observe(), info, suffix, wanted,
                         done = std::move(done)](Status status) mutable {
-                         if (!alive.expired()) {
-                           settled(info, suffix, !wanted.expired(), status);
+                         if (alive) {
+                           settled(info, suffix, static_cast<bool>(wanted), status);
                          }
-                         if (!wanted.expired()) {
+                         if (wanted) {
                            done(std::move(status));
                          }
                        });
@@ -440,7 +441,7 @@ void Store::receive_finish(const SnapshotInfo& info, Done done) {
       end_piece(whole.group, status, done);
       return;
     }
-    publish(whole, kPartSuffix, part.wanted,
+    publish(whole, kPartSuffix, part.lifetime.observe(),
             [this, group = whole.group, done = std::move(done)](const Status& published) mutable {
               Done answer = std::move(done);
               parts_.erase(group);

@@ -37,6 +37,7 @@ def check_file(file, root):
         yield from _check_types(file)
         yield from _check_messages(file)
         yield from _check_shrinking(file)
+        yield from _check_lifetime_flags(file)
     if file.suffix == ".md":
         yield from _check_links(file, root)
 
@@ -156,6 +157,14 @@ def _check_shrinking(file):
     for number, line in enumerate(file.text.splitlines(), 1):
         if re.search(r"[.>]shrink_to_fit\(", line) and file.path not in SHRINKS_FEW:
             yield file.finding(number, "shrink", "use shrink_to_fit() from base/shrink.h")
+
+
+def _check_lifetime_flags(file):
+    if file.is_test or file.path == "src/base/lifetime.h":
+        return
+    for number, line in enumerate(file.text.splitlines(), 1):
+        if re.search(r"(shared|weak)_ptr<(const )?(bool|int)>", line):
+            yield file.finding(number, "lifetime", "use ObjectLifetime from base/lifetime.h")
 
 
 def _check_messages(file):

@@ -5,6 +5,7 @@
 #include <deque>
 
 #include "base/hash.h"
+#include "base/lifetime.h"
 
 namespace quorate::sim {
 namespace {
@@ -115,8 +116,7 @@ class File : public env::File {
   bool writable_;
   std::deque<Submitted> submitted_;
   Instant busy_until_;
-  // Pending completions hold a weak_ptr to token_, to detect that the File has been destroyed.
-  std::shared_ptr<int> token_ = std::make_shared<int>(0);
+  ObjectLifetime lifetime_;
 };
 
 void File::write(uint64_t offset, std::vector<std::string_view> pieces, env::Sync sync,
@@ -147,11 +147,7 @@ void File::write(uint64_t offset, std::vector<std::string_view> pieces, env::Syn
     inode_->under_way.push_back(std::move(change));
   }
   busy_until_ = std::max(busy_until_, image_.world_.now()) + Duration::nanos(nanos);
-  image_.world_.at(life_, busy_until_, [this, alive = std::weak_ptr<int>(token_)] {
-    if (!alive.expired()) {
-      complete_first();
-    }
-  });
+  image_.world_.at(life_, busy_until_, lifetime_.guard([this] { complete_first(); }));
 }
 
 void File::complete_first() {
@@ -587,19 +583,14 @@ void Disk::rename_durably(const std::string& source, const std::string& target, 
   const Instant renamed = image_.world_.now() + some(model.write_min, model.write_max);
   const Instant synced = renamed + some(model.sync_min, model.sync_max);
   const auto status = std::make_shared<Status>();
-  image_.world_.at(life_, renamed,
-                   [this, alive = std::weak_ptr<int>(token_), source, target, status] {
-                     if (!alive.expired()) {
-                       *status = rename(source, target);
-                     }
-                   });
-  image_.world_.at(life_, synced,
-                   [this, alive = std::weak_ptr<int>(token_), parent = parent_of(target), status,
-                    done = std::move(done)]() mutable {
-                     if (!alive.expired()) {
-                       done(status->ok() ? sync_directory(parent) : *status);
-                     }
-                   });
+  image_.world_.at(life_, renamed, lifetime_.guard([this, source, target, status] {
+    *status = rename(source, target);
+  }));
+  image_.world_.at(
+      life_, synced,
+      lifetime_.guard([this, parent = parent_of(target), status, done = std::move(done)]() mutable {
+        done(status->ok() ? sync_directory(parent) : *status);
+      }));
 }
 
 }  // namespace quorate::sim

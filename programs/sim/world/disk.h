@@ -26,6 +26,7 @@
 #include <string>
 #include <vector>
 
+#include "base/lifetime.h"
 #include "env/disk.h"
 #include "programs/sim/world/world.h"
 
@@ -187,8 +188,7 @@ class Disk : public env::Disk {
  private:
   DiskImage& image_;
   LifeId life_;
-  // Pending operations hold a weak_ptr to token_, to detect that the Disk has been destroyed.
-  std::shared_ptr<int> token_ = std::make_shared<int>(0);
+  ObjectLifetime lifetime_;
 };
 
 }  // namespace quorate::sim

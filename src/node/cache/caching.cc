@@ -109,13 +109,11 @@ void Caching::ask(coherence::Holder::ReaderId id) {
   }
   query.mode = {};
   query.timeout = reader.deadline - now;
-  ports_.fetch(query,
-               [this, alive = alive_, request = miss.request](
-                   const Status& status, std::string_view answer, const state::Origin& origin) {
-                 if (*alive) {
-                   on_fetched(request, status, answer, origin);
-                 }
-               });
+  ports_.fetch(query, lifetime_.guard([this, request = miss.request](const Status& status,
+                                                                     std::string_view answer,
+                                                                     const state::Origin& origin) {
+    on_fetched(request, status, answer, origin);
+  }));
 }
 
 void Caching::on_fetched(coherence::Holder::RequestId request, const Status& status,

@@ -16,12 +16,12 @@
 #pragma once
 
 #include <cstdint>
-#include <memory>
 #include <string>
 #include <string_view>
 #include <unordered_map>
 
 #include "base/ids.h"
+#include "base/lifetime.h"
 #include "base/time.h"
 #include "coherence/front.h"
 #include "coherence/holder.h"
@@ -49,7 +49,6 @@ class Caching final : public coherence::Front {
   };
 
   Caching(CachingPorts& ports, state::Proposer& proposer, const Settings& settings);
-  ~Caching() override { *alive_ = false; }
   Caching(const Caching&) = delete;
   Caching& operator=(const Caching&) = delete;
 
@@ -138,7 +137,7 @@ class Caching final : public coherence::Front {
   std::unordered_map<coherence::Holder::ReaderId, Reader> readers_;
   coherence::Holder::ReaderId next_reader_ = 1;
   uint64_t acknowledgements_ = 0;
-  std::shared_ptr<bool> alive_ = std::make_shared<bool>(true);
+  ObjectLifetime lifetime_;
 };
 
 }  // namespace quorate::node

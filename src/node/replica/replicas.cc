@@ -93,11 +93,11 @@ void Replicas::destroy(GroupId id) {
   // The identity file may mark this replica as suspect (barred from voting). That mark must stay
   // until the removal is durable, because a crash before then would bring the replica back. So
   // trust_recovered() clears the mark only after this flush. Clearing it late does no harm.
-  parts_.storage.wal().flush([this, id, birth = slot.birth, alive = alive_](const Status& status) {
-    if (*alive && status.ok()) {
+  parts_.storage.wal().flush(lifetime_.guard([this, id, birth = slot.birth](const Status& status) {
+    if (status.ok()) {
       gone_.emplace_back(id, birth);
     }
-  });
+  }));
   parts_.turns.schedule();
 }
 
@@ -251,9 +251,9 @@ void Replicas::trust_recovered() {
   // Wait for this flush before the replicas tell their leaders that they can vote again. Until the
   // flush is complete, a restart would still find them marked as suspect (barred from voting).
   parts_.storage.wal().flush(
-      [this, recovered = std::move(recovered), alive = alive_](const Status& status) {
+      [this, recovered = std::move(recovered), alive = lifetime_.observe()](const Status& status) {
         for (const auto& [id, birth] : recovered) {
-          if (*alive && status.ok() && find(id) != nullptr && slots_[id.value()].birth == birth) {
+          if (alive && status.ok() && find(id) != nullptr && slots_[id.value()].birth == birth) {
             find(id)->log().raft().on_trusted();
           }
         }

@@ -16,6 +16,7 @@
 #include <vector>
 
 #include "base/ids.h"
+#include "base/lifetime.h"
 #include "base/status.h"
 #include "node/replica/founding.h"
 #include "node/replica/group.h"
@@ -57,7 +58,6 @@ class Replicas final : public Founding::Site, public Group::Owner {
   };
 
   Replicas(Context& context, const Parts& parts) : context_(context), parts_(parts) {}
-  ~Replicas() { *alive_ = false; }
   Replicas(const Replicas&) = delete;
   Replicas& operator=(const Replicas&) = delete;
 
@@ -195,7 +195,7 @@ class Replicas final : public Founding::Site, public Group::Owner {
   std::map<GroupId, Index> replaying_;
   // When this node will transfer its leaderships; never() while no peer would be a better leader.
   Instant yield_at_ = Instant::never();
-  std::shared_ptr<bool> alive_ = std::make_shared<bool>(true);
+  ObjectLifetime lifetime_;
 };
 
 // Recovery creates the replicas from a data directory.

@@ -47,7 +47,7 @@ Result<raft::SnapshotMeta> meta_of(const wal::SnapshotInfo& info) {
 // ---- taking -------------------------------------------------------------------------------------
 
 SnapshotTaker::~SnapshotTaker() {
-  *alive_ = false;
+  lifetime_.end();
   stop();
   set_behind(false);
 }
@@ -161,8 +161,8 @@ void SnapshotTaker::start() {
 void SnapshotTaker::step() {
   const Instant begin = context_.clock.now();
   const bool more = source_->next(context_.options.snapshot_step_bytes, chunk_);
-  writer_->write(chunk_, [this, alive = alive_, run = run_, more, begin](Status status) {
-    if (!*alive || run != run_) {
+  writer_->write(chunk_, lifetime_.guard([this, run = run_, more, begin](Status status) {
+    if (run != run_) {
       return;
     }
     if (!status.ok()) {
@@ -177,19 +177,19 @@ void SnapshotTaker::step() {
       if (!storage_.backlog().is_any_behind()) {
         pause = now - begin;
       }
-      context_.timer.start(now + pause, [this, alive, run] {
-        if (*alive && run == run_) {
+      context_.timer.start(now + pause, lifetime_.guard([this, run] {
+        if (run == run_) {
           step();
         }
-      });
+      }));
     } else {
-      writer_->finish([this, alive, run](Status finish_status) {
-        if (*alive && run == run_) {
+      writer_->finish(lifetime_.guard([this, run](Status finish_status) {
+        if (run == run_) {
           finished(finish_status);
         }
-      });
+      }));
     }
-  });
+  }));
 }
 
 void SnapshotTaker::finished(Status status) {
@@ -312,7 +312,7 @@ void SnapshotSender::drop_idle() {
 
 // ---- installing ---------------------------------------------------------------------------------
 
-SnapshotInstaller::~SnapshotInstaller() { *alive_ = false; }
+SnapshotInstaller::~SnapshotInstaller() = default;
 
 void SnapshotInstaller::store(raft::SnapshotWrite&& write) {
   if (busy()) {
@@ -327,11 +327,8 @@ void SnapshotInstaller::store(raft::SnapshotWrite&& write) {
   const Buffer data = write.data;
   storage_.snapshots().receive(
       info, write.offset, data.view(),
-      [this, alive = alive_, write = std::move(write)](const Status& status) {
-        if (*alive) {
-          stored(write, status);
-        }
-      });
+      lifetime_.guard(
+          [this, write = std::move(write)](const Status& status) { stored(write, status); }));
 }
 
 void SnapshotInstaller::set_finishing(bool finishing) {
@@ -380,16 +377,13 @@ void SnapshotInstaller::finish_store(const raft::SnapshotWrite& last) {
   wal::SnapshotInfo info = info_of(log_.id(), last.snapshot);
   info.crc = last.checksum;
   storage_.snapshots().receive_finish(
-      info, [this, alive = alive_, meta = last.snapshot](const Status& status) {
-        if (!*alive) {
-          return;
-        }
+      info, lifetime_.guard([this, meta = last.snapshot](const Status& status) {
         set_finishing(false);
         if (!status.ok() || !begin_restore(meta)) {
           log_.raft().on_snapshot_failed(meta, context_.clock.now());
           turn_.mark_dirty();
         }
-      });
+      }));
 }
 
 bool SnapshotInstaller::begin_restore(const raft::SnapshotMeta& meta) {
@@ -439,11 +433,11 @@ void SnapshotInstaller::step() {
     finish(taken);
     return;
   }
-  context_.timer.defer([this, alive = alive_] {
-    if (*alive && busy()) {
+  context_.timer.defer(lifetime_.guard([this] {
+    if (busy()) {
       step();
     }
-  });
+  }));
 }
 
 // Completes the installation of a snapshot. If `restored` is an error, the snapshot must come from

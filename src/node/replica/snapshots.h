@@ -15,6 +15,7 @@
 #include <string>
 
 #include "base/ids.h"
+#include "base/lifetime.h"
 #include "node/replica/turns.h"
 #include "node/storage/group_log.h"
 #include "node/storage/group_state.h"
@@ -91,7 +92,7 @@ class SnapshotTaker : private SnapshotJob {
   // The snapshot up to which the log still has to be compacted; empty if no compaction is pending.
   std::optional<raft::SnapshotMeta> releasable_;
   uint64_t state_bytes_ = 0;  // the size of the state at the last snapshot
-  std::shared_ptr<bool> alive_ = std::make_shared<bool>(true);
+  ObjectLifetime lifetime_;
 };
 
 class SnapshotSender : private SnapshotJob {
@@ -156,7 +157,7 @@ class SnapshotInstaller : private SnapshotJob {
   uint64_t offset_ = 0;
   raft::SnapshotMeta meta_;
   std::string stamp_bytes_;
-  std::shared_ptr<bool> alive_ = std::make_shared<bool>(true);
+  ObjectLifetime lifetime_;
 };
 
 }  // namespace quorate::node

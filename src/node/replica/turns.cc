@@ -31,19 +31,17 @@ void prefetch_for_apply(const std::vector<Group*>& groups, size_t i) {
 }  // namespace
 
 Turns::~Turns() {
-  *alive_ = false;
+  lifetime_.end();
   context_.timer.cancel(hold_timer_);
 }
 
 void Turns::schedule() {
   if (!is_scheduled_) {
     is_scheduled_ = true;
-    context_.timer.defer([this, alive = alive_] {
-      if (*alive) {
-        is_scheduled_ = false;
-        parts_.owner.turn();
-      }
-    });
+    context_.timer.defer(lifetime_.guard([this] {
+      is_scheduled_ = false;
+      parts_.owner.turn();
+    }));
   }
 }
 

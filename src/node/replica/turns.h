@@ -21,13 +21,13 @@
 #include <array>
 #include <cstdint>
 #include <iterator>
-#include <memory>
 #include <optional>
 #include <utility>
 #include <vector>
 
 #include "base/function.h"
 #include "base/ids.h"
+#include "base/lifetime.h"
 #include "base/status.h"
 #include "base/time.h"
 #include "node/runtime/context.h"
@@ -382,7 +382,7 @@ class Turns {
   bool is_scheduled_ = false;
   bool crowded_ = false;  // advance() is working in blocks
   env::TimerId hold_timer_ = env::TimerId::kNone;
-  std::shared_ptr<bool> alive_ = std::make_shared<bool>(true);
+  ObjectLifetime lifetime_;
 };
 
 // A group's handle to the node's scheduler (Turns). The components of a group use it to schedule

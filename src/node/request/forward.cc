@@ -311,12 +311,10 @@ Forwarder::AttemptResult Forwarder::attempt_once(std::unique_ptr<Forwarded>& req
   }
   // The request moves into the callback, so that it lives exactly as long as the call.
   routes_.call(target, std::move(bytes), left,
-               [this, alive = alive_, held = std::move(request), target](
-                   const Status& status, std::string_view answer) mutable {
-                 if (*alive) {
-                   answered(std::move(held), target, status, answer);
-                 }
-               });
+               lifetime_.guard([this, held = std::move(request), target](
+                                   const Status& status, std::string_view answer) mutable {
+                 answered(std::move(held), target, status, answer);
+               }));
   return AttemptResult::kSent;
 }
 
@@ -595,8 +593,8 @@ void Repeater::send(uint32_t number) {
   const NodeId leader = routes_.leader_of(request.group);
   const uint64_t attempt = slot.attempt = ++attempts_;
   // Ignore a late response to an abandoned attempt: slots_[number] may hold another command by now.
-  auto counts = [this, alive = alive_, number, attempt] {
-    return *alive && slots_[number].attempt == attempt;
+  auto counts = [this, alive = lifetime_.observe(), number, attempt] {
+    return alive && slots_[number].attempt == attempt;
   };
   // Try the local replica first, even if no leader is known. A halted replica may reject the
   // command at once, which saves the caller from waiting for a timeout.

@@ -45,6 +45,7 @@
 #include <vector>
 
 #include "base/ids.h"
+#include "base/lifetime.h"
 #include "base/status.h"
 #include "base/time.h"
 #include "node/runtime/context.h"
@@ -172,7 +173,6 @@ class Forwarder {
  public:
   Forwarder(ForwardRoutes& routes, NodeId self)
       : routes_(routes), self_(self), targets_(routes, self) {}
-  ~Forwarder() { *alive_ = false; }
   Forwarder(const Forwarder&) = delete;
   Forwarder& operator=(const Forwarder&) = delete;
 
@@ -247,7 +247,7 @@ class Forwarder {
   std::set<uint64_t> passed_;
   Instant retry_at_;
   uint64_t sent_ = 0;
-  std::shared_ptr<bool> alive_ = std::make_shared<bool>(true);
+  ObjectLifetime lifetime_;
 };
 
 // Repeater: forwards the commands that carry this node's session id (kOwnSession), and retries them
@@ -282,7 +282,6 @@ class Repeater {
         counters_(counters),
         self_(self),
         targets_(routes, self.node) {}
-  ~Repeater() { *alive_ = false; }
   Repeater(const Repeater&) = delete;
   Repeater& operator=(const Repeater&) = delete;
 
@@ -327,7 +326,7 @@ class Repeater {
   std::vector<uint32_t> free_;
   uint64_t attempts_ = 0;
   Instant next_check_at_;
-  std::shared_ptr<bool> alive_ = std::make_shared<bool>(true);
+  ObjectLifetime lifetime_;
 };
 
 }  // namespace quorate::node

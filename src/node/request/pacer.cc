@@ -54,7 +54,7 @@ Duration time_for(uint64_t work) {
 }  // namespace
 
 Pacer::~Pacer() {
-  *alive_ = false;
+  lifetime_.end();
   context_.timer.cancel(timer_);
 }
 
@@ -116,9 +116,9 @@ uint64_t Pacer::work_of(const state::Query& query, state::Done& done) {
   const bool is_search = costs->is_search(query.body);
   if (is_search) {
     uint32_t& searches = searches_[query.group.value() % searches_.size()];
-    done = [&searches, alive = alive_, wanted = std::move(done)](
+    done = [&searches, alive = lifetime_.observe(), wanted = std::move(done)](
                const Status& status, std::string_view answer, const state::Origin& from) mutable {
-      if (*alive) {
+      if (alive) {
         --searches;
       }
       wanted(status, answer, from);
@@ -187,10 +187,10 @@ void Pacer::release(Queue queue, std::unique_ptr<Forwarded> request, uint64_t nu
   // When this request completes, the next throttled request may start. But this callback may run
   // while an entry is being applied. So it does not release the next request directly, but sets the
   // timer to do so.
-  request->done = [this, alive = alive_, queue, number, done = std::move(request->done)](
-                      const Status& status, std::string_view answer,
-                      const state::Origin& origin) mutable {
-    if (*alive) {
+  request->done = [this, alive = lifetime_.observe(), queue, number,
+                   done = std::move(request->done)](const Status& status, std::string_view answer,
+                                                    const state::Origin& origin) mutable {
+    if (alive) {
       using Pause = HeavyCommands::Pause;
       queues_[queue].ended(number, context_.clock.now(),
                            queue == kLog ? Pause::kHalf : Pause::kWhole);

@@ -26,6 +26,7 @@
 
 #include "base/function.h"
 #include "base/ids.h"
+#include "base/lifetime.h"
 #include "base/status.h"
 #include "base/time.h"
 #include "node/request/forward.h"
@@ -178,7 +179,7 @@ class Pacer {
   std::array<uint32_t, 64> searches_ = {};
   env::TimerId timer_ = env::TimerId::kNone;
   Instant timer_at_ = Instant::never();
-  std::shared_ptr<bool> alive_ = std::make_shared<bool>(true);  // guards late callbacks
+  ObjectLifetime lifetime_;
 };
 
 }  // namespace quorate::node

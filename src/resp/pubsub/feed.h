@@ -17,6 +17,7 @@
 #include <memory>
 #include <vector>
 
+#include "base/lifetime.h"
 #include "kv/state.h"
 #include "resp/backend.h"
 
@@ -96,7 +97,7 @@ class Feed final : private state::AppliedListener {
   const bool only_messages_;
   std::map<GroupId, Source> sources_;  // never shrinks
   bool is_listening_ = false;
-  Alive lifetime_;
+  ObjectLifetime lifetime_;
 };
 
 }  // namespace quorate::resp

@@ -26,6 +26,7 @@
 #include <vector>
 
 #include "base/glob.h"
+#include "base/lifetime.h"
 #include "redis/messages.h"
 #include "resp/backend.h"
 #include "resp/protocol/connection.h"
@@ -91,7 +92,7 @@ class Subscriber {
     std::string confirmations = {};
     std::vector<Buffered> messages = {};
     size_t message_bytes = 0;
-    Alive lifetime = {};
+    ObjectLifetime lifetime = {};
   };
 
   Connection& connection_;
@@ -174,7 +175,7 @@ class Subscribers {
   size_t pattern_weight_ = 0;         // the cost of matching a message against all patterns
   size_t pattern_subscriptions_ = 0;  // pairs of a client and a pattern
   bool has_timer_ = false;
-  Alive lifetime_;
+  ObjectLifetime lifetime_;
 };
 
 }  // namespace quorate::resp

@@ -13,6 +13,7 @@
 #include <string>
 #include <vector>
 
+#include "base/lifetime.h"
 #include "resp/pubsub/feed.h"
 
 namespace quorate::resp {
@@ -72,7 +73,7 @@ class Subscriptions final : private Feed::Listener {
   std::deque<Batch> batches_;
   uint64_t sent_ = 0;  // the number of batches so far
   bool is_lost_ = false;
-  Alive lifetime_;
+  ObjectLifetime lifetime_;
 };
 
 }  // namespace quorate::resp

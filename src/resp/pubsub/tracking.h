@@ -30,6 +30,7 @@
 #include <string>
 #include <vector>
 
+#include "base/lifetime.h"
 #include "redis/command.h"
 #include "resp/backend.h"
 #include "resp/protocol/connection.h"
@@ -199,7 +200,7 @@ class Tracking final : private Feed::Listener {
   std::set<GroupId> followed_;
   size_t starting_ = 0;  // calls of start() that have not ended
   bool has_timer_ = false;
-  Alive lifetime_;
+  ObjectLifetime lifetime_;
 };
 
 }  // namespace quorate::resp

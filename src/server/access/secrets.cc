@@ -111,7 +111,7 @@ bool password_matches(std::string_view password, std::string_view hash) {
 }
 
 PasswordWorker::~PasswordWorker() {
-  *alive_ = false;
+  lifetime_.end();
   {
     const std::lock_guard lock(mutex_);
     stopping_ = true;
@@ -167,11 +167,7 @@ void PasswordWorker::run() {
       job = std::move(jobs_.front());
       jobs_.pop_front();
     }
-    loop_.post([alive = alive_, answer = job()]() mutable {
-      if (*alive) {
-        answer();
-      }
-    });
+    loop_.post(lifetime_.guard(job()));
   }
 }
 

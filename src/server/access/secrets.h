@@ -8,13 +8,13 @@
 
 #include <condition_variable>
 #include <deque>
-#include <memory>
 #include <mutex>
 #include <string>
 #include <string_view>
 #include <thread>
 
 #include "base/function.h"
+#include "base/lifetime.h"
 #include "base/status.h"
 #include "os/loop.h"
 
@@ -60,7 +60,7 @@ class PasswordWorker {
   void run();
 
   os::Loop& loop_;
-  std::shared_ptr<bool> alive_ = std::make_shared<bool>(true);  // used on the loop only
+  ObjectLifetime lifetime_;
   std::mutex mutex_;
   std::condition_variable wake_;
   std::deque<Job> jobs_;  // guarded by mutex_, as is stopping_

@@ -250,12 +250,10 @@ void Backups::ask_index(GroupId group, const Cutoffs& halted,
                      .body = nothing,
                      .timeout = kReadTimeout,
                      .is_internal = true},
-                    [alive = alive_, done = std::move(done)](const Status& status, std::string_view,
+                    lifetime_.guard([done = std::move(done)](const Status& status, std::string_view,
                                                              const state::Origin& origin) mutable {
-                      if (*alive) {
-                        done(status.ok() ? Result<Index>(origin.index) : Result<Index>(status));
-                      }
-                    });
+                      done(status.ok() ? Result<Index>(origin.index) : Result<Index>(status));
+                    }));
 }
 
 // ---- choosing a node ----------------------------------------------------------------------------
@@ -321,27 +319,24 @@ void Backups::read_from(const Read& read, std::vector<NodeId> nodes, Status fail
   if (node == parts_.node.id()) {
     return on_result(read_here(read));
   }
-  parts_.node.requests().ask(node, encode_read(read), kReadTimeout,
-                             [alive = alive_, node, on_result = std::move(on_result)](
-                                 const Status& asked, std::string_view answer) mutable {
-                               if (!*alive) {
-                                 return;
-                               }
-                               Reader reader(answer);
-                               Status status;
-                               if (asked.ok()) {
-                                 status = state::decode_status(reader);
-                               } else {
-                                 status = Status(
-                                     Code::kUnavailable,
-                                     "node " + std::to_string(node.value()) + " does not respond");
-                               }
-                               if (status.ok()) {
-                                 on_result(std::string(reader.rest()));
-                               } else {
-                                 on_result(status);
-                               }
-                             });
+  parts_.node.requests().ask(
+      node, encode_read(read), kReadTimeout,
+      lifetime_.guard([node, on_result = std::move(on_result)](const Status& asked,
+                                                               std::string_view answer) mutable {
+        Reader reader(answer);
+        Status status;
+        if (asked.ok()) {
+          status = state::decode_status(reader);
+        } else {
+          status = Status(Code::kUnavailable,
+                          "node " + std::to_string(node.value()) + " does not respond");
+        }
+        if (status.ok()) {
+          on_result(std::string(reader.rest()));
+        } else {
+          on_result(status);
+        }
+      }));
 }
 
 std::string Backups::answer(std::string_view question) {
@@ -540,11 +535,11 @@ void Backups::store_archive(const std::string& name, const Archive& archive, Don
   const meta::CreateObject create{state::ServiceId::kNode, std::string(kArchivePrefix) + name, 1,
                                   encode_archive(archive)};
   meta_.query(meta::GetObject{create.kind, create.name}, {},
-              [this, alive = alive_, create, done = std::move(done)](const meta::Answer& answer,
-                                                                     const state::Origin&) mutable {
+              [this, alive = lifetime_.observe(), create, done = std::move(done)](
+                  const meta::Answer& answer, const state::Origin&) mutable {
                 const auto* const found =
                     answer.ok() ? std::get_if<meta::ObjectFound>(&*answer) : nullptr;
-                if (!*alive || (!answer.ok() && answer.status().code() != Code::kNotFound)) {
+                if (!alive || (!answer.ok() && answer.status().code() != Code::kNotFound)) {
                   return done(answer.status());
                 }
                 meta::Command command = create;

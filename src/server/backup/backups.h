@@ -26,6 +26,7 @@
 #include <vector>
 
 #include "base/function.h"
+#include "base/lifetime.h"
 #include "base/metrics.h"
 #include "http/router.h"
 #include "kv/api.h"
@@ -83,7 +84,6 @@ class Backups {
 
   // The objects in `parts` must outlive this one.
   explicit Backups(const Parts& parts) : parts_(parts), meta_(parts.node) {}
-  ~Backups() { *alive_ = false; }
   Backups(const Backups&) = delete;
   Backups& operator=(const Backups&) = delete;
 
@@ -160,7 +160,7 @@ class Backups {
   uint64_t log_drops_ = 0;
   Instant now_;
   Instant update_at_;
-  std::shared_ptr<bool> alive_ = std::make_shared<bool>(true);
+  ObjectLifetime lifetime_;
 };
 
 // Adds the routes under /cluster/backup and /cluster/restore. `backups` must outlive the router.

@@ -328,7 +328,7 @@ void Caches::try_load(uint64_t id, const std::shared_ptr<Loading>& loading) {
              .routing = to_log(*loading->keyspace)},
             [this, id, loading, alive = waiters_.alive()](const Result<kv::Found>& found,
                                                           const Origin& origin) {
-              if (!*alive) {
+              if (!alive) {
                 return;
               }
               if (found.status().code() == Code::kNotFound) {
@@ -350,7 +350,7 @@ void Caches::load_at_home(uint64_t id, const std::shared_ptr<Loading>& loading) 
   homes_.get(
       loading->place, [this, id, loading, alive = waiters_.alive()](
                           const Status& status, const HomeAnswer& found, const Origin& origin) {
-        if (!*alive) {
+        if (!alive) {
           return;
         }
         const bool has_value = found.state == HomeAnswer::State::kValue;
@@ -365,7 +365,7 @@ void Caches::load_at_home(uint64_t id, const std::shared_ptr<Loading>& loading) 
         homes_.claim(loading->place, loading->verb->lease,
                      [this, id, loading, alive](const Status& claimed, const HomeAnswer& answer,
                                                 const Origin& from) {
-                       if (*alive) {
+                       if (alive) {
                          const LoadNumber load(answer.is_done ? answer.number : 0);
                          if (claimed.ok()) {
                            end_attempt(id, loading, Loaded{.load = load}, from);
@@ -391,7 +391,7 @@ void Caches::claim(uint64_t id, const std::shared_ptr<Loading>& loading) {
                .routing = to_log(*loading->keyspace)},
               [this, id, loading, alive = waiters_.alive()](const Result<kv::Written>& written,
                                                             const Origin& origin) {
-                if (!*alive) {
+                if (!alive) {
                   return;
                 }
                 const bool is_late = written.status().code() == Code::kAlreadyExists;
@@ -480,7 +480,7 @@ uint64_t Caches::run(const Invalidate& verb, const Region& region, const CallOpt
             return all->done(removed.status(), origin);
           }
           all->count += removed->count;
-          if (removed->more && *alive) {
+          if (removed->more && alive) {
             all->step(all, nullptr);  // the first step has checked the caller's rights
             return;
           }

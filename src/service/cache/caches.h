@@ -207,7 +207,7 @@ class Caches final : public AnyCalls {
   Done<V> heeded(const Region& region, F done) {
     return [this, keyspace = region.keyspace, alive = waiters_.alive(), done = std::move(done)](
                const Result<typename V::Answer>& answer, const Origin& origin) mutable {
-      if (!answer.ok() && *alive) {
+      if (!answer.ok() && alive) {
         regions_.learn(keyspace, answer.status());
       }
       done(answer, origin);

@@ -123,9 +123,10 @@ void HomeRegions::load(const PlaceRef& place, int overtaken, Done done) {
         }
         backing_of(place->region)
             ->load({place->region, place->group, place->key, claim},
-                   [this, place, overtaken, claim, origin, alive = alive_, done = std::move(done)](
-                       const Status& loaded, const Backing::Value& value) mutable {
-                     if (!*alive) {
+                   [this, place, overtaken, claim, origin, alive = lifetime_.observe(),
+                    done = std::move(done)](const Status& loaded,
+                                            const Backing::Value& value) mutable {
+                     if (!alive) {
                        done(loaded, {}, origin);
                        return;
                      }
@@ -248,12 +249,12 @@ void HomeRegions::create_claimed(const PlaceRef& place, const Write& write, Done
       ->load({place->region, place->group, place->key, write.number}, [this, place, write = write,
                                                                        value =
                                                                            std::string(write.value),
-                                                                       alive = alive_,
+                                                                       alive = lifetime_.observe(),
                                                                        done = std::move(done)](
                                                                           const Status& status,
                                                                           const Backing::Value&
                                                                               found) mutable {
-        if (!*alive) {
+        if (!alive) {
           done(status, {}, Origin{place->group, {}, {}, {}});
           return;
         }
@@ -302,9 +303,10 @@ void HomeRegions::save_claimed(const PlaceRef& place, const Write& write, uint64
   backing_of(place->region)
       ->save({place->region, place->group, place->key, claim},
              {!write.removes, write.value, write.ttl},
-             [this, place, write = write, value = std::string(write.value), claim, alive = alive_,
+             [this, place, write = write, value = std::string(write.value), claim,
+              alive = lifetime_.observe(),
               done = std::move(done)](const Status& status, bool existed) mutable {
-               if (!*alive) {
+               if (!alive) {
                  done(status, {}, Origin{place->group, {}, {}, {}});
                  return;
                }

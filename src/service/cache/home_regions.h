@@ -19,6 +19,7 @@
 #include <string>
 #include <string_view>
 
+#include "base/lifetime.h"
 #include "coherence/front.h"
 #include "coherence/home_store.h"
 #include "kv/api.h"
@@ -47,7 +48,6 @@ class HomeRegions {
   using PlaceRef = std::shared_ptr<const Place>;
 
   explicit HomeRegions(kv::Api& keys) : keys_(keys) {}
-  ~HomeRegions() { *alive_ = false; }
   HomeRegions(const HomeRegions&) = delete;
   HomeRegions& operator=(const HomeRegions&) = delete;
 
@@ -99,9 +99,8 @@ class HomeRegions {
   kv::Api& keys_;
   coherence::Front* front_ = nullptr;
   std::array<Backing*, kBackingKinds> backings_ = {};
-  // Callbacks check this flag, because a node that shuts down completes its open requests after
-  // this object has been destroyed.
-  std::shared_ptr<bool> alive_ = std::make_shared<bool>(true);
+  // A node that shuts down completes its open requests after this object has been destroyed.
+  ObjectLifetime lifetime_;
 };
 
 }  // namespace quorate::service::cache

@@ -34,11 +34,9 @@ void Moves::close(const Region& region, bool force, Done done) {
 void Moves::drain(const Region& region, bool force, Done done) {
   homes_.sweep(
       region, {.verb = coherence::HomeRequest::Verb::kDrain, .waits = !force}, kDrainTimeout,
-      [this, region, alive = alive_, done = std::move(done)](
-          const Status& status, const coherence::HomeAnswer&, const Origin&) mutable {
-        if (!*alive) {
-          return;
-        }
+      lifetime_.guard([this, region, done = std::move(done)](const Status& status,
+                                                             const coherence::HomeAnswer&,
+                                                             const Origin&) mutable {
         // The leaders were asked to save and drop the values in their memory. Two errors mean that
         // nothing is left to save. "Misrouted": another node has already done this step and closed
         // the region. kPreconditionFailed: leader leases are turned off, so leaders keep no values
@@ -51,7 +49,7 @@ void Moves::drain(const Region& region, bool force, Done done) {
             "the settings of the region are being removed, and some of its values are not saved "
             "yet; wait for its backing store, or discard them: quorate cache rm --force " +
                 region.name));
-      });
+      }));
 }
 
 void Moves::tell_groups(const Region& region, Stage stage, Done done) {
@@ -67,11 +65,11 @@ void Moves::tell_groups(const Region& region, Stage stage, Done done) {
   for (const GroupId group : groups) {
     keys_.proposer().propose(
         {.group = group, .service = ServiceId::kCache, .session = {}, .body = body},
-        [all, alive = alive_](const Status& status, std::string_view, const Origin&) {
+        [all, alive = lifetime_.observe()](const Status& status, std::string_view, const Origin&) {
           if (!status.ok()) {
             all->failure = status;
           }
-          if (--all->left == 0 && *alive) {
+          if (--all->left == 0 && alive) {
             all->done(all->failure);
           }
         });

@@ -12,8 +12,7 @@
 // any node may repeat it.
 #pragma once
 
-#include <memory>
-
+#include "base/lifetime.h"
 #include "coherence/state.h"
 #include "kv/api.h"
 #include "service/cache/home_regions.h"
@@ -28,7 +27,6 @@ class Moves {
   // `keys` and `homes` must outlive this object. No `done` callback runs after this object has been
   // destroyed.
   Moves(kv::Api& keys, HomeRegions& homes) : keys_(keys), homes_(homes) {}
-  ~Moves() { *alive_ = false; }
   Moves(const Moves&) = delete;
   Moves& operator=(const Moves&) = delete;
 
@@ -43,7 +41,7 @@ class Moves {
 
   kv::Api& keys_;
   HomeRegions& homes_;
-  std::shared_ptr<bool> alive_ = std::make_shared<bool>(true);
+  ObjectLifetime lifetime_;
 };
 
 }  // namespace quorate::service::cache

@@ -139,10 +139,10 @@ void Regions::fetch(const std::string& name, kv::KeyspaceId keyspace, Found foun
                     bool is_internal) {
   meta_.query(
       meta::GetObject{ServiceId::kCache, name}, {},
-      [name, keyspace, alive = alive_, found = std::move(found)](const meta::Answer& answer,
-                                                                 const Origin&) mutable {
+      [name, keyspace, alive = lifetime_.observe(), found = std::move(found)](
+          const meta::Answer& answer, const Origin&) mutable {
         const meta::Object* const object = object_in(answer);
-        if (!*alive) {
+        if (!alive) {
           return;
         }
         if (object == nullptr && answer.status().code() != Code::kNotFound) {
@@ -307,10 +307,10 @@ void Regions::write(const Region& before, const Settings& settings, Found writte
       before.object == 0
           ? meta::Command(meta::CreateObject{ServiceId::kCache, before.name, 1, change.options})
           : meta::Command(change);
-  meta_.apply(command, [before, alive = alive_, written = std::move(written)](
+  meta_.apply(command, [before, alive = lifetime_.observe(), written = std::move(written)](
                            const meta::Answer& answer, const Origin&) mutable {
     const meta::Object* const object = object_in(answer);
-    if (*alive) {
+    if (alive) {
       written(answer.status(),
               object == nullptr ? Region() : region_of(before.name, before.keyspace, *object));
     }
@@ -387,14 +387,14 @@ void Regions::remove(const Region& region, bool force, Configured done) {
     meta::ChangeObject change = change_of(region);
     change.remove = true;
     meta_.apply(change,
-                [is_leaving = region.settings.is_leaving, alive = alive_, done = std::move(done)](
-                    const meta::Answer& answer, const Origin&) mutable {
+                [is_leaving = region.settings.is_leaving, alive = lifetime_.observe(),
+                 done = std::move(done)](const meta::Answer& answer, const Origin&) mutable {
                   // Any node may finish the removal. If another node was faster, that counts as
                   // success.
                   const Code code = answer.status().code();
                   const bool is_gone =
                       is_leaving && (code == Code::kNotFound || code == Code::kPreconditionFailed);
-                  if (*alive) {
+                  if (alive) {
                     done(is_gone ? Status() : answer.status(), false);
                   }
                 });

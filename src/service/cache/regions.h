@@ -19,6 +19,7 @@
 #include <vector>
 
 #include "base/function.h"
+#include "base/lifetime.h"
 #include "coherence/front.h"
 #include "kv/keyspaces.h"
 #include "meta/api.h"
@@ -84,7 +85,6 @@ class Regions {
   // `cluster`, `keyspaces` and `moves` must outlive this object and every call.
   Regions(Proposer& cluster, kv::Keyspaces& keyspaces, Moves& moves)
       : cluster_(cluster), keyspaces_(keyspaces), moves_(moves), meta_(cluster) {}
-  ~Regions() { *alive_ = false; }
   Regions(const Regions&) = delete;
   Regions& operator=(const Regions&) = delete;
 
@@ -154,7 +154,7 @@ class Regions {
   Index known_at_;
   std::set<kv::KeyspaceId> doubted_;  // regions whose settings a group has rejected as stale
   std::map<std::string, std::vector<Found>> asking_;  // callers that wait for refresh()
-  std::shared_ptr<bool> alive_ = std::make_shared<bool>(true);
+  ObjectLifetime lifetime_;
 };
 
 }  // namespace quorate::service::cache

@@ -57,15 +57,13 @@ void Savings::poll(Instant now) {
       continue;
     }
     regions_.find_since(name, epoch,
-                        [this, alive = alive_](const Status& status, const Region& region) {
-                          if (*alive) {
-                            if (!status.ok()) {
-                              node_.note_retry(kSavingWork, status);
-                            } else {
-                              save_region(region);
-                            }
+                        lifetime_.guard([this](const Status& status, const Region& region) {
+                          if (!status.ok()) {
+                            node_.note_retry(kSavingWork, status);
+                          } else {
+                            save_region(region);
                           }
-                        });
+                        }));
   }
   if (front_->store().has_unsaved()) {
     next_ = now + kSaveCheckInterval;
@@ -86,11 +84,8 @@ void Savings::save_region(const Region& region) {
   const size_t room = kSavesInFlightMax - std::min(in_flight, kSavesInFlightMax);
   for (const Unsaved& write :
        front_->store().take_unsaved(number, old, std::min(room, kSavedTogether))) {
-    save(region, write, [this, write, alive = alive_](const Status& status, bool) {
-      if (*alive) {
-        note(write, status);
-      }
-    });
+    save(region, write,
+         lifetime_.guard([this, write](const Status& status, bool) { note(write, status); }));
   }
 }
 
@@ -119,18 +114,15 @@ void Savings::note(const Unsaved& write, const Status& status) {
 void Savings::save_orphan(const Unsaved& write, int tries_left) {
   regions_.find_since(
       write.region_name, write.epoch,
-      [this, write, tries_left, alive = alive_](const Status& status, const Region& region) {
-        if (!*alive) {
-          return;
-        }
+      lifetime_.guard([this, write, tries_left](const Status& status, const Region& region) {
         if (!status.ok() && row_of(status.code()).retry != Retry::kNo && tries_left > 1) {
           return save_orphan(write, tries_left - 1);
         }
         if (!status.ok() || homes_.backing_of(region) == nullptr) {
           return front_->store().lost();
         }
-        save(region, write, [this, write, tries_left, alive](const Status& saved, bool) {
-          if (!*alive || saved.ok()) {
+        save(region, write, lifetime_.guard([this, write, tries_left](const Status& saved, bool) {
+          if (saved.ok()) {
             return;
           }
           if (row_of(saved.code()).retry != Retry::kNo && tries_left > 1) {
@@ -138,8 +130,8 @@ void Savings::save_orphan(const Unsaved& write, int tries_left) {
           } else {
             front_->store().lost();
           }
-        });
-      });
+        }));
+      }));
 }
 
 void Savings::save(const Region& region, const Unsaved& write, Backing::Saved done) {
@@ -158,9 +150,9 @@ void Savings::save(const Region& region, const Unsaved& write, Backing::Saved do
   ++in_flight_[write.region];
   homes_.backing_of(region)->save(
       {region, write.group, write.key, write.attempt}, {!is_removal, write.value, left},
-      [this, alive = alive_, number = write.region, done = std::move(done)](const Status& status,
-                                                                            bool existed) mutable {
-        if (*alive && --in_flight_.at(number) == 0) {
+      [this, alive = lifetime_.observe(), number = write.region, done = std::move(done)](
+          const Status& status, bool existed) mutable {
+        if (alive && --in_flight_.at(number) == 0) {
           in_flight_.erase(number);
         }
         done(status, existed);

@@ -6,8 +6,8 @@
 
 #include <cstddef>
 #include <map>
-#include <memory>
 
+#include "base/lifetime.h"
 #include "coherence/front.h"
 #include "coherence/home_store.h"
 #include "service/cache/home_regions.h"
@@ -20,7 +20,6 @@ class Savings final : public Polled {
  public:
   Savings(Proposer& node, Regions& regions, HomeRegions& homes)
       : node_(node), regions_(regions), homes_(homes) {}
-  ~Savings() override { *alive_ = false; }
   Savings(const Savings&) = delete;
   Savings& operator=(const Savings&) = delete;
 
@@ -54,7 +53,7 @@ class Savings final : public Polled {
   // without any has no entry.
   std::map<uint32_t, size_t> in_flight_;
   bool hurries_ = false;
-  std::shared_ptr<bool> alive_ = std::make_shared<bool>(true);
+  ObjectLifetime lifetime_;
 };
 
 }  // namespace quorate::service::cache

@@ -56,7 +56,7 @@ Status failure_of(const WaitStatus& status) {
 Api::Api(Proposer& proposer) : verb::Api<State>(proposer) {}
 
 Api::~Api() {
-  *alive_ = false;
+  lifetime_.end();
   if (last_id_ != 0) {
     proposer().remove_listener(*this);
   }
@@ -98,11 +98,9 @@ uint64_t Api::start(const V& verb, const CallOptions& options, const Kept& waiti
   waits_.emplace(id, waiting);
   (void)verb::Api<State>::call(
       verb, options,
-      [this, id, alive = alive_](const Result<Acquired>& answer, const Origin& origin) {
-        if (*alive) {
-          begin(id, answer, origin);
-        }
-      });
+      lifetime_.guard([this, id](const Result<Acquired>& answer, const Origin& origin) {
+        begin(id, answer, origin);
+      }));
   return id;
 }
 
@@ -165,11 +163,11 @@ void Api::cancel(const Kept& waiting) {
     return;
   }
   call(Cancel{waiting->who(), waiting->ticket}, {.is_internal = true},
-       [this, waiting, alive = alive_](const Result<Cancelled>& answer, const Origin&) {
-         if (*alive && answer.ok() && !answer->cancelled) {
+       lifetime_.guard([this, waiting](const Result<Cancelled>& answer, const Origin&) {
+         if (answer.ok() && !answer->cancelled) {
            leave_ended(waiting);
          }
-       });
+       }));
 }
 
 void Api::leave_ended(const Kept& waiting) {
@@ -177,12 +175,12 @@ void Api::leave_ended(const Kept& waiting) {
     return;
   }
   call(WaitOf{waiting->who()}, {.is_internal = true},
-       [this, waiting, alive = alive_](const Result<WaitStatus>& answer, const Origin&) {
-         if (*alive && answer.ok() && answer->ticket == waiting->ticket &&
+       lifetime_.guard([this, waiting](const Result<WaitStatus>& answer, const Origin&) {
+         if (answer.ok() && answer->ticket == waiting->ticket &&
              answer->state == WaitState::kGranted) {
            give_back(waiting, answer->token);
          }
-       });
+       }));
 }
 
 // Releases the locks that were granted to a client that had given up. `granted` is the fencing
@@ -194,8 +192,8 @@ void Api::give_back(const Kept& waiting, Token granted, std::string_view after) 
     return;
   }
   call(OwnerOf{waiting->who(), after}, {.is_internal = true},
-       [this, waiting, granted, alive = alive_](const Result<OwnerDetails>& owner, const Origin&) {
-         if (!*alive || !owner.ok() || owner->held.empty()) {
+       lifetime_.guard([this, waiting, granted](const Result<OwnerDetails>& owner, const Origin&) {
+         if (!owner.ok() || owner->held.empty()) {
            return;
          }
          const std::string last(owner->held.back().name);
@@ -211,7 +209,7 @@ void Api::give_back(const Kept& waiting, Token granted, std::string_view after) 
                 {.is_internal = true}, [](const Result<Released>&, const Origin&) {});
          }
          give_back(waiting, granted, last);
-       });
+       }));
 }
 
 Api::Kept Api::remove(uint64_t id) {
@@ -370,11 +368,11 @@ void Api::ask_leader(GroupWaits& waits) {
       continue;
     }
     call(WaitOf{waiting->who()}, {.mode = kWithNotification},
-         [this, id, alive = alive_](const Result<WaitStatus>& answer, const Origin& origin) {
-           if (*alive && waits_.contains(id)) {
+         lifetime_.guard([this, id](const Result<WaitStatus>& answer, const Origin& origin) {
+           if (waits_.contains(id)) {
              on_leader(id, answer, origin);
            }
-         });
+         }));
   }
 }
 
@@ -459,12 +457,10 @@ void Api::send_beats(GroupId group) {
                         .mode = {},
                         .body = body,
                         .timeout = kHeartbeatTimeout + proposer().round_trip() * kHeartbeatTrips},
-                       [this, group, here = alive_](const Status& status, std::string_view bytes,
-                                                    const Origin& origin) {
-                         if (*here) {
-                           take_beats(group, decoded<Heartbeat::Answer>(status, bytes), origin);
-                         }
-                       });
+                       lifetime_.guard([this, group](const Status& status, std::string_view bytes,
+                                                     const Origin& origin) {
+                         take_beats(group, decoded<Heartbeat::Answer>(status, bytes), origin);
+                       }));
 }
 
 void Api::take_beats(GroupId group, const Result<Alive>& answer, const Origin& origin) {

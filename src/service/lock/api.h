@@ -30,6 +30,7 @@
 #include <vector>
 
 #include "base/function.h"
+#include "base/lifetime.h"
 #include "service/lock/answers.h"
 #include "service/lock/commands.h"
 #include "service/lock/state.h"
@@ -152,7 +153,7 @@ class Api final : public verb::Api<State>, private AppliedListener {
   std::map<uint64_t, Kept> leaving_;  // calls abandoned before the group had responded to them
   std::map<GroupId, GroupWaits> groups_;
   std::map<GroupId, Beats> beats_;
-  std::shared_ptr<bool> alive_ = std::make_shared<bool>(true);
+  ObjectLifetime lifetime_;
   // The id of the newest wait. Zero means that no wait has started yet, and so this object has not
   // yet registered itself as an AppliedListener.
   uint64_t last_id_ = 0;

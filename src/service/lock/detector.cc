@@ -245,7 +245,7 @@ Detector::Detector(Proposer& proposer, const Options& options)
 }
 
 Detector::~Detector() {
-  *alive_ = false;
+  lifetime_.end();
   proposer_.remove_listener(*this);
 }
 
@@ -467,12 +467,10 @@ void Detector::ask(const std::set<std::string>& names) {
                      .mode = {},
                      .body = body,
                      .timeout = options_.answer + question_time() * 2},
-                    [this, number, group, alive = alive_](const Status& status,
+                    lifetime_.guard([this, number, group](const Status& status,
                                                           std::string_view bytes, const Origin&) {
-                      if (*alive) {
-                        on_answer(number, group, status, bytes);
-                      }
-                    });
+                      on_answer(number, group, status, bytes);
+                    }));
   }
 }
 
@@ -624,23 +622,24 @@ void Detector::refuse(const std::vector<Knot::Link>& cycle, const Begun& origin)
   const std::string text = text_of(cycle);
   std::string body;
   write_verb<Command>(Command(Resolve{{victim.domain, victim.owner}, victim.ticket, text}), body);
-  proposer_.propose(
-      {.group = victim.group,
-       .service = ServiceId::kLock,
-       .session = {},
-       .sequence = 0,
-       .body = body,
-       .timeout = options_.search_timeout + question_time()},
-      [this, origin, alive = alive_](const Status& status, std::string_view bytes, const Origin&) {
-        const Answer answer = status.ok() ? read_answer<Answer>(bytes) : Answer(status);
-        const Cancelled* const done = std::get_if<Cancelled>(&answer);
-        if (*alive && done != nullptr) {
-          if (done->cancelled) {
-            ++counts_.resolved;
-          }
-          search_again(origin);
-        }
-      });
+  proposer_.propose({.group = victim.group,
+                     .service = ServiceId::kLock,
+                     .session = {},
+                     .sequence = 0,
+                     .body = body,
+                     .timeout = options_.search_timeout + question_time()},
+                    [this, origin, alive = lifetime_.observe()](
+                        const Status& status, std::string_view bytes, const Origin&) {
+                      const Answer answer =
+                          status.ok() ? read_answer<Answer>(bytes) : Answer(status);
+                      const Cancelled* const done = std::get_if<Cancelled>(&answer);
+                      if (alive && done != nullptr) {
+                        if (done->cancelled) {
+                          ++counts_.resolved;
+                        }
+                        search_again(origin);
+                      }
+                    });
 }
 
 }  // namespace quorate::service::lock

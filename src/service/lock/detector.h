@@ -49,6 +49,7 @@
 #include <vector>
 
 #include "base/function.h"
+#include "base/lifetime.h"
 #include "base/time.h"
 #include "service/lock/answers.h"
 #include "service/lock/state.h"
@@ -270,7 +271,7 @@ class Detector final : public Companion, private AppliedListener {
   size_t questions_ = 0;      // queries in flight
   bool has_changes_ = false;  // a wait has begun or ended since the last poll
   Counts counts_;
-  std::shared_ptr<bool> alive_ = std::make_shared<bool>(true);
+  ObjectLifetime lifetime_;
 };
 
 }  // namespace quorate::service::lock

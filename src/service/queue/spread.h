@@ -235,7 +235,7 @@ void Spread<Api>::ask(const V& verb, const CallOptions& options, DoneOf<V> done)
       {.timeout = options.timeout, .mode = options.mode, .kept_user = options.user()},
       [this, kept, alive = api_.waiters().alive()](const Result<QueueDetails>& details,
                                                    const Origin& origin) {
-        if (!*alive) {
+        if (!alive) {
           return;
         }
         if (!details.ok() && details.status().code() != Code::kNotFound) {
@@ -341,7 +341,7 @@ void Spread<Api>::remove(const Drop& verb, uint64_t partitions, const CallOption
   read(Info{verb.queue}, partitions, {.timeout = options.timeout},
        [this, round, alive = api_.waiters().alive()](const Result<QueueDetails>& details,
                                                      const Origin& origin) {
-         if (!*alive) {
+         if (!alive) {
            return;
          }
          const Code code = details.ok() ? Code::kOk : details.status().code();
@@ -385,7 +385,7 @@ void Spread<Api>::go_round(std::shared_ptr<Round<V>> round) {
       {.timeout = round->timeout, .key = key},
       [this, round, alive = api_.waiters().alive()](const Result<typename V::Answer>& answer,
                                                     const Origin& origin) {
-        if (!*alive) {
+        if (!alive) {
           return;
         }
         if constexpr (std::same_as<V, Drop>) {
