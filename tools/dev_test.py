@@ -148,17 +148,17 @@ class Tree(unittest.TestCase):
 
 
 class Format(Tree):
-    def test_it_succeeds_if_there_is_nothing_to_format(self):
+    def test_format_succeeds_if_there_is_nothing_to_format(self):
         self.assertEqual(self.call("./dev", "format"), (0, ""))
 
-    def test_it_leaves_out_generated_files(self):
+    def test_format_skips_generated_files(self):
         for name in ("src/a.cc", "src/gen/b.cc", "c.txt"):
             self.write(name)
         self.assertEqual(self.call("./dev", "format"), (0, "-i src/a.cc\n"))
 
 
 class Help(Tree):
-    def test_each_command_has_a_text_of_its_own(self):
+    def test_each_command_has_its_own_help_text(self):
         usage = self.call("./dev", "help")[1]
         for line in usage.split("\n\n")[1].splitlines():
             command = line.split()[0]
@@ -168,7 +168,7 @@ class Help(Tree):
 class Setup(Tree):
     BOOST = "libboost1.81-dev\nlibboost1.83-dev\n"
 
-    def test_it_installs_the_first_alternative_that_the_system_offers(self):
+    def test_setup_installs_the_first_alternative_package_that_is_available(self):
         self.write("missing", self.BOOST)
         for unknown, chosen in (("", "libboost1.81-dev"), ("libboost1.81-dev", "libboost1.83-dev")):
             self.write("unknown", unknown)
@@ -203,7 +203,7 @@ class Build(Tree):
         self.assertEqual(self.call("./dev", "build")[0], 0)
         self.assertRegex(self.read("calls"), r"apt-get install .*=300 cmake\n")
 
-    def test_it_configures_again_only_for_a_change_and_keeps_duckdb(self):
+    def test_build_reconfigures_only_after_a_change_and_keeps_duckdb(self):
         for words in ([], [], ["stream"], []):
             self.assertEqual(self.call("./dev", "build", *words)[0], 0)
         self.assertEqual(self.read("calls").splitlines(), [
@@ -211,7 +211,7 @@ class Build(Tree):
             f"cmake --preset release -DQUORATE_DUCKDB={self.root}/programs",
             "built quorate-stream"])
 
-    def test_it_shows_the_errors_of_the_compiler(self):
+    def test_build_shows_the_errors_of_the_compiler(self):
         self.write("quorate.broken")
         code, output = self.call("./dev", "build")
         self.assertEqual(code, 1)
@@ -227,7 +227,7 @@ class Build(Tree):
         self.assertEqual((first.wait(), second.wait()), (0, 0))
         self.assertEqual(self.read("calls").count("built quorate"), 1)
 
-    def test_the_time_left_follows_the_costs_and_not_the_count(self):
+    def test_the_remaining_time_is_estimated_from_compile_costs_and_not_the_file_count(self):
         small = build.MARK + "small"
         progress = build.Progress("quorate", {small: 1, "large": 9}, now=0)
         progress.take(small, now=10)
@@ -242,7 +242,7 @@ class Up(Tree):
         self.wait(lambda: "the stream engine is ready" in self.read("up"))
         self.assertRegex(self.read("calls"), "(?s)quorate dev --nodes 3.*built quorate-stream")
 
-    def test_the_cluster_survives_a_failure_of_that_build(self):
+    def test_the_cluster_survives_a_failed_build_of_the_stream_engine(self):
         self.write("quorate-stream.broken")
         up = self.start("up", "./dev", "up")
         self.wait(lambda: "could not be built (log: " in self.read("up"))
@@ -268,7 +268,7 @@ class Up(Tree):
 
 
 class Gate(Tree):
-    def test_a_folder_builds_and_runs_only_its_own_program(self):
+    def test_testing_a_folder_builds_and_runs_only_its_own_test_program(self):
         self.write("src/service/queue/queue_test.cc")
         for folder in ("src/service/queue/", "service/queue"):
             self.assertEqual(self.call("./dev", "test", folder)[0], 0)
@@ -276,11 +276,11 @@ class Gate(Tree):
         self.assertEqual((built, first), ("built service_queue_test", second))
         self.assertRegex(first, r"^ctest .* -R \^service_queue\[\.\].* -LE soak$")
 
-    def test_it_counts_the_tests_of_all_steps(self):
+    def test_ci_counts_the_tests_of_all_steps(self):
         code, output = self.call("./dev", "test")
         self.assertEqual((code, output.splitlines()[-1]), (0, "3 passed, 0 failed"))
 
-    def test_the_last_lines_name_each_failure_and_nothing_is_tried_again(self):
+    def test_the_last_lines_name_each_failure_and_nothing_is_retried(self):
         self.write("quorate.xml", FAILED)
         self.write("quorate.out")
         self.write("quorate-sim.out", "FAILED seed 7 plan locks: two holders\n")
@@ -292,7 +292,7 @@ class Gate(Tree):
         self.assertEqual(self.read("calls").count("quorate test ctest"), 1)
         self.assertIn("quorate-sim --gate --first 1 ", self.read("calls"))
 
-    def test_a_warning_fails_only_the_gate(self):
+    def test_a_compiler_warning_fails_only_ci(self):
         self.write("quorate.doubtful")
         self.assertEqual(self.call("./dev", "build")[0], 0)
         (self.root / "build/release/quorate").unlink()
@@ -318,7 +318,7 @@ class Gate(Tree):
 class Soak(Tree):
     SOAK = ("python3", "tools/soak.py")
 
-    def test_it_prints_how_to_repeat_each_failure(self):
+    def test_soak_prints_how_to_repeat_each_failure(self):
         self.script("dev", """case "$1" in
             sim) echo "FAILED seed 7 plan locks: two holders" ;;
             pytest) echo "FAILED test/test_a.py::test_b[c d] - assert 0" ;;
@@ -332,20 +332,20 @@ class Soak(Tree):
             "./dev test --preset asan raft.log.a", "./dev build alone"])
         self.assertEqual((code, lines[-1]), (1, "0 passed, 4 failed, 0 unfinished, 0 not reached"))
 
-    def test_it_continues_with_fresh_seeds(self):
+    def test_soak_continues_with_fresh_seeds(self):
         self.script("dev", 'echo "$*" >>"$TREE/calls"')
         soak = self.start("soak", *self.SOAK, "sim")
         self.wait(lambda: len(set(self.read("calls").splitlines())) >= 3)
         soak.terminate()
         self.assertEqual(soak.wait(), 0)
 
-    def test_it_stops_by_itself_and_a_part_that_was_not_reached_has_not_passed(self):
+    def test_soak_stops_on_time_and_does_not_count_skipped_parts_as_passed(self):
         self.script("dev", "exec sleep 1000")
         code, output = self.call(*self.SOAK, "--minutes", "0.02", "alone", "asan")
         self.assertEqual(code, 1)
         self.assertRegex(output, "not reached +0 s  asan\n0 passed, 0 failed")
 
-    def test_it_ends_a_process_that_has_left_its_session(self):
+    def test_soak_kills_a_process_that_has_left_its_session(self):
         self.script("dev", 'setsid sleep 1000 & echo $! >"$TREE/orphan.pid"')
         self.assertEqual(self.call(*self.SOAK, "alone")[0], 0)
         self.assertFalse(is_running(self.pid_of("orphan")))

@@ -255,7 +255,7 @@ class Tidy(unittest.TestCase):
     def test_a_clean_tree_passes(self):
         self.assertEqual(self.findings({}), [])
 
-    def test_each_fault_is_found_and_nothing_else(self):
+    def test_each_violation_is_found_and_nothing_else(self):
         for title, path, text, expected in FAULTS:
             with self.subTest(title):
                 found = self.findings({path: text})
@@ -278,7 +278,7 @@ class Tidy(unittest.TestCase):
         found = self.findings({"src/raft/log.h": alias, "src/raft/log.cc": loop})
         self.assertEqual(len(found), 1)
 
-    def test_looking_up_in_an_unordered_container_is_fine(self):
+    def test_a_lookup_in_an_unordered_container_is_allowed(self):
         code = LOG + "void f() { if (peers_.find(a) != peers_.end()) g(peers_[a]); }\n"
         self.assertEqual(self.findings({"src/raft/log.h": HEADER + ITERATED,
                                         "src/raft/log.cc": code}), [])
@@ -292,7 +292,7 @@ class Tidy(unittest.TestCase):
                  "src/raft/log.cc": LOG + "void Log::cut() {}\n"}
         self.assertEqual(self.findings(files), ["src/raft/log.h:6: nothing uses cut [references]"])
 
-    def test_a_private_name_must_not_change_the_next_source_of_its_folder(self):
+    def test_a_file_local_name_must_not_affect_other_sources_of_a_unity_build(self):
         def source(private):
             return (LICENCE + "namespace quorate::raft {\nnamespace {\n" + private
                     + "\n}  // namespace\n}\n")
@@ -315,7 +315,7 @@ class Tidy(unittest.TestCase):
         self.assertEqual([each for each in found if each.startswith(("src/node/a", "src/node/b"))],
                          ["src/node/a.cc:3: the format differs: run ./dev format --all [format]"])
 
-    def test_only_pure_folders_are_poor(self):
+    def test_purity_rules_apply_only_to_pure_folders(self):
         text = LICENCE + "#include <thread>\ndouble load;\n"
         self.assertEqual(self.findings({"src/node/node.cc": text}), [])
 
@@ -371,7 +371,7 @@ class Tidy(unittest.TestCase):
         self.assertEqual(self.findings({"src/raft/gen/table.cc": "x" * 200,
                                         "build/dev/src/raft/x.cc": "x" * 200}), [])
 
-    def test_innocent_shapes_are_left_alone(self):
+    def test_valid_code_causes_no_finding(self):
         for title, code in INNOCENT:
             with self.subTest(title):
                 self.assertEqual(self.findings({"src/node/node.cc": LICENCE + code}), [])
@@ -381,7 +381,7 @@ class Cpp(unittest.TestCase):
     def names_of(self, code):
         return [(f.name, f.parameters, f.depth) for f in cpp.functions_of(code)]
 
-    def test_functions_are_told_from_types_and_values(self):
+    def test_functions_are_distinguished_from_types_and_values(self):
         rows = [
             ("int f() { return 1; }", [("f", 0, 0)]),
             ("int f(void);", [("f", 0, 0)]),
@@ -403,7 +403,7 @@ class Cpp(unittest.TestCase):
             with self.subTest(code):
                 self.assertEqual(sorted(self.names_of(code)), sorted(expected))
 
-    def test_an_open_end_does_not_stop_the_scan(self):
+    def test_unbalanced_code_does_not_crash_the_scanner(self):
         for code in ("void f() {", "}}}", "class A { void f(", "(((", "#", '"', "R\"(", "/*"):
             with self.subTest(code):
                 cpp.functions_of(code)

@@ -128,7 +128,7 @@ def last_writes(http):
     write(http, "PUT", "/v1/kv/k3", content=b"the last")
 
 
-def test_every_moment_is_restored_though_archiver_and_leader_are_killed(source, directory,
+def test_point_in_time_restore_survives_archiver_and_leader_kills(source, directory,
                                                                        tmp_path):
     archive = tmp_path / "archive"
     with http_to(source) as http:
@@ -161,7 +161,7 @@ def test_every_moment_is_restored_though_archiver_and_leader_are_killed(source, 
     assert restored(f"{directory}/newest", archive) == moments[-1][1]
 
 
-def test_one_keyspace_alone_comes_back_by_its_revision(source, directory, tmp_path):
+def test_a_single_keyspace_is_restored_to_a_revision(source, directory, tmp_path):
     archive = tmp_path / "archive"
     with http_to(source) as http:
         write(http, "POST", "/v1/keyspaces", json={"name": "orders"})
@@ -236,7 +236,7 @@ def test_the_cluster_keeps_the_log_for_an_archiver_also_across_restarts(director
         "{one}a": ("between", True)}
 
 
-def test_beyond_the_limit_there_is_a_gap_and_everyone_says_so(directory, tmp_path):
+def test_exceeding_the_log_retention_limit_is_reported_as_a_gap(directory, tmp_path):
     archive = tmp_path / "archive"
     limits = {"storage.snapshot_log_bytes": "1MiB", "storage.backup_log_max": "3MiB"}
     with Cluster(f"{directory}/source", count=1, settings=limits) as source:
@@ -267,7 +267,7 @@ def test_beyond_the_limit_there_is_a_gap_and_everyone_says_so(directory, tmp_pat
 
 
 @pytest.mark.parametrize("writes_since", [0, 30])
-def test_an_archive_notices_that_its_cluster_has_lost_writes(directory, tmp_path, writes_since):
+def test_an_archive_detects_that_its_cluster_has_lost_writes(directory, tmp_path, writes_since):
     archive = tmp_path / "archive"
     with Cluster(f"{directory}/source", count=1) as source:
         node = source.start().nodes[1]
@@ -290,7 +290,7 @@ def test_an_archive_notices_that_its_cluster_has_lost_writes(directory, tmp_path
         assert restored(f"{directory}/target", archive)["default"] == contents(source)
 
 
-def test_an_archive_keeps_its_period_and_removes_what_is_older(source, directory, tmp_path):
+def test_an_archive_removes_data_older_than_its_retention_period(source, directory, tmp_path):
     archive, moments = tmp_path / "archive", []
     with http_to(source) as http:
         for number in range(8):
@@ -305,7 +305,7 @@ def test_an_archive_keeps_its_period_and_removes_what_is_older(source, directory
     assert refused.returncode == 1 and b"begins" in refused.stderr, refused
 
 
-def test_an_intact_base_is_not_removed_in_favour_of_a_damaged_one(source, directory, tmp_path):
+def test_an_intact_base_backup_is_not_removed_for_a_damaged_one(source, directory, tmp_path):
     archive = tmp_path / "archive"
     value = os.urandom(500_000).hex()  # so that the damage is in data, which a start does not read
     with http_to(source) as http:
@@ -388,7 +388,7 @@ def test_an_archive_has_no_hole_where_its_disk_was_full(source, directory, small
     assert restored(f"{directory}/target", small_disk, "--at", at) == expected
 
 
-def test_what_a_failed_sync_may_have_lost_is_asked_for_again(source, directory, tmp_path):
+def test_entries_are_fetched_again_after_a_failed_sync(source, directory, tmp_path):
     archive = tmp_path / "archive"
     place = types.SimpleNamespace(directory=tmp_path, environment={})
     machine = Machine(place, build(tmp_path))
@@ -416,7 +416,7 @@ def test_what_a_failed_sync_may_have_lost_is_asked_for_again(source, directory, 
     assert restored(f"{directory}/target", archive, "--at", at) == expected
 
 
-def test_damage_is_named_and_what_needs_it_is_not_restored(source, directory, tmp_path):
+def test_damage_is_reported_and_fails_the_restores_that_it_affects(source, directory, tmp_path):
     archive = tmp_path / "archive"
     with http_to(source) as http:
         write(http, "PUT", "/v1/kv/a", content=b"1")
@@ -449,7 +449,7 @@ def test_damage_is_named_and_what_needs_it_is_not_restored(source, directory, tm
     assert restored(f"{directory}/again", archive)["default"] == {"a": ("3", True)}
 
 
-def test_two_archivers_do_not_share_a_directory_nor_two_clusters_an_archive(source, directory,
+def test_an_archive_refuses_a_second_archiver_and_a_second_cluster(source, directory,
                                                                            tmp_path):
     archive = tmp_path / "archive"
     with http_to(source) as http:
@@ -468,7 +468,7 @@ def test_two_archivers_do_not_share_a_directory_nor_two_clusters_an_archive(sour
         assert wrong.returncode == 1 and b"is the archive of another cluster" in wrong.stderr, wrong
 
 
-def test_ends_may_be_as_far_away_as_they_were(source, directory, tmp_path):
+def test_a_restore_can_preserve_the_remaining_ttls(source, directory, tmp_path):
     archive = tmp_path / "archive"
     with http_to(source) as http:
         write(http, "PUT", "/v1/kv/lasts", content=b"1")
@@ -487,7 +487,7 @@ def test_ends_may_be_as_far_away_as_they_were(source, directory, tmp_path):
         assert json.loads(done.stdout)["stored"] == 2
 
 
-def test_an_archive_without_its_end_mark_restores_only_a_named_moment(source, directory, tmp_path):
+def test_an_archive_without_its_end_marker_needs_a_restore_point(source, directory, tmp_path):
     run(source, "kv", "put", "a", "1")
     catch_up(source, tmp_path)
     at = moment(source)
@@ -502,7 +502,7 @@ def test_an_archive_without_its_end_mark_restores_only_a_named_moment(source, di
     assert restored(f"{directory}/newest", tmp_path)["default"] == {"a": ("1", True)}
 
 
-def test_a_lost_end_stays_visible_until_there_is_a_new_base(source, directory, tmp_path):
+def test_a_lost_archive_tail_is_reported_until_the_next_base_backup(source, directory, tmp_path):
     run(source, "kv", "put", "a", "1")
     catch_up(source, tmp_path)
     (tmp_path / "archived").unlink()

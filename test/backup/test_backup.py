@@ -156,7 +156,7 @@ def messages_in(http, dead=False):
 
 
 @SHAPES
-def test_queues_go_on_where_they_were(source, directory, tmp_path, shape):
+def test_restored_queues_continue_from_their_saved_state(source, directory, tmp_path, shape):
     path = str(tmp_path / "queues.qb")
     with http_to(source) as http:
         receipt = fill_queue(http)
@@ -209,7 +209,7 @@ def fill_partitions(http, keys, each):
 
 
 @pytest.mark.parametrize("groups", [4, 2])
-def test_a_queue_in_partitions_comes_back_also_into_fewer(source, directory, tmp_path, groups):
+def test_a_queue_can_be_restored_into_fewer_partitions(source, directory, tmp_path, groups):
     path, keys, each = str(tmp_path / "split.qb"), 20, 10
     with http_to(source) as http:
         messages = fill_partitions(http, keys, each)
@@ -262,7 +262,7 @@ def test_a_damaged_backup_is_not_restored_at_all(source, directory, tmp_path):
         assert not contents(target)
 
 
-def test_export_and_import_are_each_other_turned_round(source, directory, tmp_path):
+def test_keys_round_trip_through_export_and_import(source, directory, tmp_path):
     path = tmp_path / "keys.jsonl"
     assert run(source, "kv", "export", str(path), "--prefix", "k1").returncode == 0
     lines = [json.loads(line) for line in path.read_text().splitlines()]
@@ -319,7 +319,7 @@ def acquire(http, name, owner):
 
 
 @SHAPES
-def test_fencing_tokens_are_larger_than_all_earlier_ones(directory, tmp_path, shape):
+def test_fencing_tokens_keep_increasing_after_a_restore(directory, tmp_path, shape):
     """That includes the tokens of a cluster that was restored from the same backup before."""
     path, tokens = str(tmp_path / "locks.qb"), []
     for number in range(3):
@@ -403,7 +403,7 @@ def test_a_node_without_a_replica_forwards_a_backup_and_a_restore(directory, tmp
             assert contents(target) == expected
 
 
-def test_the_clients_of_an_emptied_cluster_notice_its_restore(directory, tmp_path):
+def test_the_clients_of_an_emptied_cluster_detect_its_restore(directory, tmp_path):
     path = str(tmp_path / "all.qb")
     with Cluster(directory, count=1, settings={"cluster.partitions": 1}) as cluster:
         client = redis.Redis(port=cluster.start().nodes[1].resp, socket_timeout=30, retry=None)
@@ -432,7 +432,7 @@ def test_a_restore_of_one_keyspace_raises_the_fencing_tokens_too(source, directo
         assert acquire(http, "any", "ada").json()["token"] > (begun - 60) * 1e6
 
 
-def test_a_live_restore_meets_expiring_fields_and_new_keys(directory, tmp_path):
+def test_a_live_restore_handles_expiring_fields_and_new_keys(directory, tmp_path):
     path, count = str(tmp_path / "all.qb"), 4_000
     with Cluster(directory, count=1, settings={"cluster.partitions": 1}) as cluster:
         client = redis.Redis(port=cluster.start().nodes[1].resp, socket_timeout=30)

@@ -108,7 +108,7 @@ def test_users_and_tokens_log_in_after_a_restore(directory, tmp_path, settings, 
 
 
 @SHAPES
-def test_caches_and_stream_jobs_come_back(directory, tmp_path, settings, shape):
+def test_caches_and_stream_jobs_are_restored(directory, tmp_path, settings, shape):
     """Restored jobs do not start automatically, since it is unknown which rows they have
     written."""
     path = str(tmp_path / "all.qb")

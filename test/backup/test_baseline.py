@@ -138,7 +138,7 @@ def assert_has_the_data(cluster, files, is_copied=False):
         assert acquire(http, "late", "ada").json()["token"] >= token
 
 
-def test_a_node_opens_the_data_directory(directory, files):
+def test_a_node_opens_a_data_directory_of_the_baseline_release(directory, files):
     with Cluster(directory, count=1, settings=SETTINGS, data={1: files / "data"}) as cluster:
         assert_has_the_data(cluster.start(), files)
         exported = run(cluster, "kv", "export", "--format", "resp")  # without the newer commands
@@ -150,7 +150,7 @@ def test_a_node_opens_the_data_directory(directory, files):
 
 @SHAPES
 @pytest.mark.parametrize("name", ["all.qb", "archive"])
-def test_a_backup_is_restored(directory, files, name, shape):
+def test_a_backup_of_the_baseline_release_is_restored(directory, files, name, shape):
     with Cluster(directory, count=1, settings=shape) as cluster:
         cluster.start()
         for command in "verify", "restore":

@@ -41,7 +41,7 @@ def why_of(node):
     return (node.status() or {}).get("ready_why") or ""
 
 
-def test_what_an_old_copy_lost_is_told_and_the_replicas_are_equal_again(cluster):
+def test_writes_lost_to_an_old_disk_copy_are_reported_and_replicas_converge(cluster):
     one, two, three = cluster.nodes.values()
     put_all(one, "before")
     one.kill()
@@ -69,7 +69,7 @@ def test_what_an_old_copy_lost_is_told_and_the_replicas_are_equal_again(cluster)
     assert count_there(two, "later") == KEYS
 
 
-def test_an_old_copy_beside_two_live_nodes_loses_nothing(cluster):
+def test_an_old_disk_copy_on_one_of_three_nodes_loses_no_write(cluster):
     one, two, _ = cluster.nodes.values()
     put_all(one, "before")
     one.kill()

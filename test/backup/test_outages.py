@@ -31,7 +31,7 @@ def leads_the_meta_group(node):
     return node.status(60)["groups"][0]["role"] == "leader"
 
 
-def test_what_one_node_has_left_is_restored_into_a_new_cluster(directory, tmp_path, keep):
+def test_the_data_of_one_surviving_node_is_restored_into_a_new_cluster(directory, tmp_path, keep):
     """Two of three disks are lost. Their nodes restart empty, and must not create a new cluster."""
     rescue = str(tmp_path / "rescue.qb")
     with Cluster(f"{directory}/old") as cluster:
@@ -73,7 +73,7 @@ def test_what_one_node_has_left_is_restored_into_a_new_cluster(directory, tmp_pa
         keep(cluster)
 
 
-def test_deleted_keys_come_back_into_a_cluster_that_is_in_use(cluster, tmp_path):
+def test_deleted_keys_are_restored_into_a_live_cluster(cluster, tmp_path):
     fill(cluster)
     night = str(tmp_path / "night.qb")
     assert run(cluster, "backup", night).returncode == 0
@@ -97,7 +97,7 @@ def test_deleted_keys_come_back_into_a_cluster_that_is_in_use(cluster, tmp_path)
     assert b"0 stored, 1 kept" in done.stdout, done
 
 
-def test_nodes_that_joined_later_come_back_where_all_have_moved(cluster):
+def test_nodes_that_joined_later_restart_after_all_addresses_have_changed(cluster):
     """No founding node is left, so only cluster.nodes has the addresses of the others."""
     client = cluster.nodes[1].client()
     assert client.insist("PUT", "/v1/kv/before", "x").ok
@@ -124,7 +124,7 @@ def test_nodes_that_joined_later_come_back_where_all_have_moved(cluster):
 
 
 @pytest.mark.soak
-def test_the_example_of_a_regular_job_outlives_an_outage(directory):
+def test_the_cron_example_survives_an_outage(directory):
     with Cluster(directory, count=1) as cluster:
         node = cluster.start().nodes[1]
         job = subprocess.Popen(
@@ -203,7 +203,7 @@ def test_a_job_runs_in_a_cluster_with_tls_and_access_control(directory, tmp_path
 
 
 @pytest.mark.skipif(shutil.which("openssl") is None, reason="not on this machine: openssl")
-def test_an_expired_certificate_is_called_that(directory):
+def test_an_expired_certificate_is_reported_as_expired(directory):
     secured = Secured(directory)
     for words in ("req -new -key node-1.key -subj /CN=node-1 -out request "
                   "-addext subjectAltName=IP:127.0.0.1",
@@ -220,7 +220,7 @@ def test_an_expired_certificate_is_called_that(directory):
         assert "certificate has expired" in done.stderr and "quorate certs" in done.stderr, done
 
 
-def test_a_new_authority_replaces_one_whose_key_is_lost(directory):
+def test_a_new_ca_replaces_a_ca_whose_key_is_lost(directory):
     """Takes three rolling restarts, during which the cluster stays available."""
     secured = Secured(directory, count=3)
     new = pathlib.Path(directory) / "new"

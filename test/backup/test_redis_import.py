@@ -55,7 +55,7 @@ def following(cluster, port, *flags):
             process.kill()
 
 
-def test_what_only_quorate_has_is_a_difference_until_a_mirror_deletes_it(ours, tmp_path):
+def test_an_extra_key_in_quorate_is_a_difference_until_a_mirror_deletes_it(ours, tmp_path):
     port = ours.nodes[1].resp
     with real_redis(tmp_path, "--databases", "4") as old:
         url = f"redis://127.0.0.1:{old}"
@@ -123,7 +123,7 @@ def test_the_mirror_of_one_master_keeps_the_keys_of_the_other_masters(ours, tmp_
 
 
 @pytest.mark.skipif(not NEWER, reason="it needs valkey-server 9 or later")
-def test_the_ttls_of_fields_are_copied_or_named(ours, tmp_path):
+def test_the_ttls_of_hash_fields_are_copied_or_reported_as_unsupported(ours, tmp_path):
     port = ours.nodes[1].resp
     server = RedisProcess(tmp_path, ['save ""'], program=NEWER)
     try:
@@ -149,7 +149,7 @@ def random_writes(number):
             ("PEXPIREAT", f"n{key // 2}", FAR), ("SADD", f"s{key}", number)]
 
 
-def test_a_following_import_sees_a_swap_behind_a_reset_of_the_statistics(ours, tmp_path):
+def test_a_continuous_import_detects_swapdb_despite_config_resetstat(ours, tmp_path):
     with real_redis(tmp_path) as old:
         send(old, "CONFIG RESETSTAT", "SET a 1", "SELECT 1", "SET a 2")
         with following(ours, old) as finish:
@@ -160,7 +160,7 @@ def test_a_following_import_sees_a_swap_behind_a_reset_of_the_statistics(ours, t
 
 
 @pytest.mark.parametrize("event", ["PING", "FLUSHDB", "SWAPDB 0 3"])
-def test_a_following_import_ends_with_all_changes(ours, tmp_path, event):
+def test_a_continuous_import_has_all_changes_when_it_ends(ours, tmp_path, event):
     with real_redis(tmp_path) as old, contextlib.ExitStack() as writers:
         send(old, *every_kind())
         writers.enter_context(writing(old, random_writes))
@@ -177,7 +177,7 @@ def test_a_following_import_ends_with_all_changes(ours, tmp_path, event):
         assert_same(everything(ours.nodes[1].resp), everything(old))
 
 
-def test_a_following_import_names_what_it_cannot_copy(ours, tmp_path):
+def test_a_continuous_import_reports_keys_that_it_cannot_copy(ours, tmp_path):
     with real_redis(tmp_path) as old:
         send(old, ("SET", "deleted", b"x" * (9 << 20)))
         with following(ours, old) as finish:
@@ -186,14 +186,14 @@ def test_a_following_import_names_what_it_cannot_copy(ours, tmp_path):
     assert code == 1 and "2 could not be copied" in said and "'large'" in said, said
 
 
-def test_a_following_import_fails_if_it_misses_changes(ours, tmp_path):
+def test_a_continuous_import_fails_if_it_misses_changes(ours, tmp_path):
     with real_redis(tmp_path) as old, following(ours, old) as finish:
         send(old, "CLIENT KILL TYPE pubsub", "SET missed 1")
         code, said = finish()
     assert code != 0 and "the same" not in said, said
 
 
-def test_an_installed_server_reads_an_rdb_file(ours, tmp_path):
+def test_an_rdb_file_is_imported_through_an_installed_redis_server(ours, tmp_path):
     def attempt(path):
         with start_import(ours, path, env={**os.environ, "PATH": str(tmp_path / "bin"),
                                            "TMPDIR": str(tmp_path / "bin")}) as process:

@@ -161,7 +161,7 @@ def ours(shared):
 
 # ---- from and to Redis ---------------------------------------------------------------------------
 
-def test_the_guide_moves_everything_in_and_out_again(ours, tmp_path):
+def test_the_migration_guide_moves_all_data_from_redis_and_back(ours, tmp_path):
     with real_redis(tmp_path) as old, real_redis(tmp_path) as new:
         send(old, *every_kind())
         ports = f"OLD=127.0.0.1:{old} NEW_PORT={new}\n"
@@ -175,7 +175,7 @@ def test_the_guide_moves_everything_in_and_out_again(ours, tmp_path):
             assert abs(idle - send(old, "XPENDING stream busy - + 1")[0][0][2]) < 60_000
 
 
-def test_an_import_overwrites_only_if_told_and_names_what_it_cannot_copy(ours, tmp_path):
+def test_an_import_overwrites_only_on_request_and_reports_skipped_keys(ours, tmp_path):
     port = ours.nodes[1].resp
     with real_redis(tmp_path) as old:
         url = f"redis://127.0.0.1:{old}"
@@ -296,7 +296,7 @@ def test_databases_are_keyspaces_that_are_listed_if_they_have_keys(ours):
     assert run(ours, "cache", "ls").returncode == 0
 
 
-def test_the_route_of_commands_takes_only_those_that_copy_what_the_caller_may(directory, tmp_path):
+def test_the_command_route_allows_only_permitted_copy_commands(directory, tmp_path):
     token = tmp_path / "root.token"
     token.write_text("r" * 48)
     token.chmod(0o600)
@@ -372,7 +372,7 @@ def busy_step(n):
             ("PUBLISH", "{w}news", n)]
 
 
-def test_backups_and_moments_of_an_archive_have_what_redis_has_then(directory, tmp_path):
+def test_backups_and_archives_restore_the_redis_data_of_their_time(directory, tmp_path):
     archive, file = tmp_path / "archive", tmp_path / "one.qb"
     with Cluster(f"{directory}/source", count=1, settings=STEADY) as source:
         port = source.start().nodes[1].resp
@@ -446,7 +446,7 @@ def lasting(port):
     return port
 
 
-def test_whatever_random_commands_leave_is_restored(ours, directory, tmp_path, rounds):
+def test_the_state_after_random_commands_is_restored_exactly(ours, directory, tmp_path, rounds):
     port, seed = ours.nodes[1].resp, random.getrandbits(32)
     streams = [name for name in load_families()[0] if "stream" in name]
     with Cluster(directory, count=1) as target:
@@ -489,7 +489,7 @@ def test_a_transaction_at_a_quota_is_done_whole_or_not_at_all(directory):
         assert 5 < refused < 45
 
 
-def test_a_transaction_does_not_delete_what_it_cannot_return(ours):
+def test_a_transaction_does_not_delete_a_value_that_it_cannot_return(ours):
     port = ours.nodes[1].resp
     send(port, *[("RPUSH", "buffer", "x" * (1 << 20))] * 16)
     replies = run_all(port, [line.encode().split() for line in (
@@ -523,7 +523,7 @@ def test_a_restore_into_a_live_cluster_never_shows_a_part_of_a_key(ours, tmp_pat
     send(port, "FLUSHALL")
 
 
-def test_a_restore_goes_on_behind_a_key_that_is_refused(ours, directory, tmp_path):
+def test_a_restore_continues_after_a_refused_key(ours, directory, tmp_path):
     send(ours.nodes[1].resp, ("RPUSH", "large", "x" * 10_000), "SELECT 1", "RPUSH small x")
     assert run(ours, "backup", str(tmp_path / "all.qb")).returncode == 0
     with Cluster(directory, count=1, settings=ONE_GROUP) as target:

@@ -62,7 +62,7 @@ def test_a_write_by_another_protocol_is_seen(shared):
         assert cache.get("by-redis") is None
 
 
-def test_a_stock_redis_client_knows_the_verbs(shared):
+def test_a_stock_redis_client_can_use_the_cache_commands(shared):
     for node in shared.nodes.values():
         with redis.Redis(port=node.resp) as client:
             assert client.execute_command("CACHE.PUT", "default", "r", "1") == b"OK"
@@ -104,7 +104,7 @@ def test_a_version_is_not_valid_for_a_key_that_was_created_again(shared):
         assert not cache.cas("again", "stale", version)
 
 
-def test_the_python_client_knows_every_verb(shared):
+def test_the_python_client_supports_every_cache_operation(shared):
     with cache_of(shared) as cache:
         version = cache.put("ä", b"\xff\x00")
         assert cache.get("ä") == b"\xff\x00"
@@ -127,7 +127,7 @@ def test_the_python_client_knows_every_verb(shared):
         assert cache.delete(odd, "none") == 1 and cache.get(odd) is None
 
 
-def test_values_end_with_their_ttl_at_every_node(shared):
+def test_values_expire_on_every_node(shared):
     each = caches_of_each_node(shared)
     begun = time.monotonic()  # the TTL starts during the call
     each[0].put("short", "1", ttl=1.5)
@@ -139,7 +139,7 @@ def test_values_end_with_their_ttl_at_every_node(shared):
     assert all(cache.get("short") is None for cache in each)
 
 
-def test_one_client_of_the_cluster_loads_a_key(shared):
+def test_only_one_client_in_the_cluster_loads_a_missing_key(shared):
     loads, values = [], []
 
     def load():
@@ -160,7 +160,7 @@ def test_one_client_of_the_cluster_loads_a_key(shared):
     assert values == [b"loaded"] * len(threads)
 
 
-def test_the_command_line_waits_for_who_loads_a_key(shared):
+def test_the_command_line_waits_for_the_client_that_loads_a_key(shared):
     first = quorate_cache(shared, "load", "default", "by-command", "--lease", "30s")
     assert first.returncode == 1, first
     with subprocess.Popen([BINARY, "cache", "load", "default", "by-command", "--node",
@@ -173,7 +173,7 @@ def test_the_command_line_waits_for_who_loads_a_key(shared):
         assert second.communicate(timeout=30) == ("x", None) and second.returncode == 0
 
 
-def test_what_was_loaded_before_a_delete_is_not_stored(shared):
+def test_a_value_loaded_before_a_delete_is_not_stored(shared):
     with cache_of(shared) as cache:
         def load():
             answers.append(len(answers))
@@ -199,7 +199,7 @@ def test_a_region_has_settings_that_every_node_follows(shared):
         assert all(node["entries"] <= 5 for node in stats["nodes"])
 
 
-def test_statistics_are_of_one_region_and_one_node(shared):
+def test_statistics_are_per_region_and_per_node(shared):
     with cache_of(shared, "counted") as cache, cache_of(shared, "unread") as unread:
         assert cache.configure(entries_max=10) and unread.configure(entries_max=10)
         cache.put("k", "v")
@@ -228,7 +228,7 @@ def test_the_command_line_reads_and_writes(shared):
     assert quorate_cache(shared, "get", "default", "shell").returncode == 1
 
 
-def test_older_clients_find_their_two_calls(shared):
+def test_the_two_legacy_routes_still_work(shared):
     client = next(iter(shared.nodes.values())).client()
     assert client.post("/cache", {"key": "old", "value": "1"}).ok
     assert client.get("/cache/old").body == b"1"
@@ -311,7 +311,7 @@ def test_no_node_returns_an_old_value_while_leaders_die(tmp_path):
         assert watched.stale == []
 
 
-def test_a_client_goes_on_loading_when_the_node_dies_that_it_asked(tmp_path):
+def test_a_load_continues_when_the_node_of_the_client_dies(tmp_path):
     with Cluster(tmp_path / "cluster", settings=STEADY) as cluster:
         cluster.start().wait_settled()
         with cache_of(cluster) as cache:
@@ -322,7 +322,7 @@ def test_a_client_goes_on_loading_when_the_node_dies_that_it_asked(tmp_path):
 
 @pytest.mark.parametrize("header", [{"Quorate-Fence": "lock=5"}, {"If-Match": '"9"'},
                                     {"If-None-Match": "*"}, {"Quorate-Keyspace": "other"}])
-def test_a_write_refuses_a_guard_that_it_cannot_obey(shared, header):
+def test_a_write_refuses_an_unsupported_condition_header(shared, header):
     with httpx.Client(base_url=f"http://127.0.0.1:{shared.nodes[1].http}", timeout=30) as http:
         for method, path, body in [("PUT", "guarded", b"1"), ("DELETE", "guarded", b""),
                                    ("POST", "put_many", b'{"items":[{"key":"guarded"}]}')]:

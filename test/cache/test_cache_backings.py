@@ -79,7 +79,7 @@ def eventually(check, seconds=60):
     assert check()
 
 
-def test_values_without_backing_are_the_newest_everywhere(shared):
+def test_a_region_without_a_backing_store_is_coherent_on_all_nodes(shared):
     region(shared, "plain", backing="none")
     each = each_node(shared, "plain")
     for number in range(200):
@@ -124,7 +124,7 @@ def test_a_retry_at_a_new_leader_does_not_bring_back_an_overwritten_value(tmp_pa
         assert retry.json()["error"]["reason"] == "forgotten"
 
 
-def test_a_lost_leader_takes_its_values_with_it_but_brings_back_no_old_ones(tmp_path):
+def test_a_failover_loses_unbacked_values_but_revives_no_old_ones(tmp_path):
     with Cluster(tmp_path / "cluster") as cluster:
         cluster.start().wait_settled()
         region(cluster, "plain", backing="none")
@@ -169,7 +169,7 @@ def test_a_lost_leader_takes_its_values_with_it_but_brings_back_no_old_ones(tmp_
         assert [pair for pair in seen if pair[1] < pair[0]] == []
 
 
-def test_a_redis_server_has_the_values(shared, server):
+def test_values_are_stored_in_a_backing_redis_server(shared, server):
     cache = region(shared, "redis", backing="redis", redis=f"redis://127.0.0.1:{server.port}/0")
     each = each_node(shared, "redis")
     cache.put("a", "1", ttl=100)
@@ -186,7 +186,7 @@ def test_a_redis_server_has_the_values(shared, server):
     assert cache.stats()["redis"] == f"127.0.0.1:{server.port}/0"
 
 
-def test_a_value_of_others_that_is_too_long_breaks_no_other_call(shared, server):
+def test_an_oversized_value_in_the_backing_redis_fails_no_other_call(shared, server):
     cache = region(shared, "long", backing="redis", redis=f"redis://127.0.0.1:{server.port}/3")
     client = redis.Redis(port=server.port, db=3)
     most = 8 << 20
@@ -207,7 +207,7 @@ def test_a_database_that_the_redis_server_does_not_have_is_not_replaced_by_anoth
     assert server.client.get("misplaced") is None
 
 
-def test_without_the_redis_server_what_is_in_memory_is_still_served(shared, server):
+def test_cached_values_are_served_while_the_backing_redis_is_down(shared, server):
     cache = region(shared, "outage", backing="redis", redis=f"redis://127.0.0.1:{server.port}/1")
     each = each_node(shared, "outage")
     cache.put("known", "1")
@@ -225,7 +225,7 @@ def test_without_the_redis_server_what_is_in_memory_is_still_served(shared, serv
     assert [one.get("known") for one in each] == [b"3"] * len(each)
 
 
-def test_writes_are_saved_later(shared, server):
+def test_write_back_saves_values_after_a_delay(shared, server):
     cache = region(shared, "later", backing="redis", write_back="1s",
                    redis=f"redis://127.0.0.1:{server.port}/2")
     client = redis.Redis(port=server.port, db=2)
@@ -241,7 +241,7 @@ def test_writes_are_saved_later(shared, server):
     eventually(lambda: client.get("count") is None)
 
 
-def test_an_orderly_stop_saves_what_is_left(tmp_path):
+def test_a_graceful_stop_flushes_dirty_values(tmp_path):
     with Cluster(tmp_path / "cluster", settings=CALM) as cluster:
         cluster.start().wait_settled()
         cache = region(cluster, "later", write_back="60s")
@@ -253,7 +253,7 @@ def test_an_orderly_stop_saves_what_is_left(tmp_path):
         assert len(cache.get_many([f"k{number}" for number in range(100)])) == 100
 
 
-def test_a_leader_that_hands_its_groups_over_saves_what_is_left(shared):
+def test_a_leadership_transfer_flushes_dirty_values(shared):
     cache = region(shared, "moved", write_back="60s")
     values = {b"k%d" % number: b"%d" % number for number in range(2_000)}
     cache.put_many(values)
@@ -277,7 +277,7 @@ def test_wrong_settings_are_refused(shared):
         cache.put("a", "1")  # none of the rejected calls has created the region
 
 
-def test_a_redis_server_that_refuses_the_password_is_not_stormed(shared):
+def test_a_refused_redis_password_causes_no_reconnect_storm(shared):
     connected = []
 
     class Refusal(socketserver.BaseRequestHandler):

@@ -47,13 +47,13 @@ def move_money(cluster, seconds):
     return kills
 
 
-def test_each_move_is_done_and_heard_of_once_while_leaders_are_killed(cluster, rounds):
+def test_each_transfer_is_applied_and_watched_once_while_leaders_are_killed(cluster, rounds):
     seconds, kills = rounds(SECONDS, quick=4), min(2, rounds(2))
     while move_money(cluster, seconds) < kills:  # nodes restart slowly on a slow machine
         seconds *= 2
 
 
-def test_a_barrier_of_one_name_is_one_in_python_and_in_cpp(cluster):
+def test_python_and_cpp_clients_share_a_barrier_of_the_same_name(cluster):
     address = f"127.0.0.1:{cluster.nodes[1].resp}"
     with subprocess.Popen([example("barrier"), "-", address, "start", "2"], stdout=subprocess.PIPE,
                           text=True) as other, quorate.Client(nodes_of(cluster)) as client:
@@ -62,7 +62,7 @@ def test_a_barrier_of_one_name_is_one_in_python_and_in_cpp(cluster):
     assert sorted([mine, int(said)]) == [0, 1]
 
 
-def test_the_command_of_lock_sessions_takes_declared_verbs_of_its_own_cluster(cluster):
+def test_lock_call_accepts_only_known_commands_for_its_own_cluster(cluster):
     node = cluster.nodes[1]
     identity = node.status()["cluster"].encode()
     claim = '{"owner":"a","locks":[{"name":"x"}]}'

@@ -43,13 +43,13 @@ INTERNAL = {"Held": {"covers", "learn_token", "learn_grant", "learn_held"},
 
 
 @pytest.mark.parametrize("name", aio.__all__)
-def test_both_twins_have_the_same_verbs(name):
+def test_the_sync_and_async_clients_have_the_same_methods(name):
     threads, tasks = verbs(getattr(quorate, name)), verbs(getattr(aio, name))
     for verb in set(threads) - INTERNAL.get(name, set()):
         assert tasks.get(verb) == threads[verb], verb
 
 
-def test_keys(shared):
+def test_the_async_client_reads_and_writes_keys(shared):
     async def work():
         async with connect(shared) as db:
             assert await db.get("a/k") is None and await db.get("a/k", 7) == 7
@@ -130,7 +130,7 @@ def test_a_watch_goes_on_while_a_node_dies(cluster):
     run(work())
 
 
-def test_queues(shared):
+def test_the_async_client_sends_and_consumes_messages(shared):
     async def work():
         async with aio.Queue("aio", nodes_of(shared), timeout=30) as queue:
             waiting = asyncio.create_task(queue.receive(wait=30))
@@ -148,7 +148,7 @@ def test_queues(shared):
     run(work())
 
 
-def test_locks_and_elections(shared):
+def test_the_async_client_supports_locks_and_elections(shared):
     async def work():
         nodes = nodes_of(shared)
         async with aio.LockSession(nodes, timeout=30) as mine, connect(shared) as db, \
@@ -229,7 +229,7 @@ def test_a_lock_session_keeps_tasks_from_sharing_its_locks(shared):
     run(work())
 
 
-def test_both_twins_speak_tls_and_say_who_they_are(directory, tmp_path):
+def test_the_sync_and_async_clients_support_tls_and_authentication(directory, tmp_path):
     token = tmp_path / "root.token"
     token.write_text("r" * 48 + "\n")
     token.chmod(0o600)

@@ -34,7 +34,7 @@ def connect(cluster, **options):
     return quorate.Client(nodes_of(cluster), timeout=30, **options)
 
 
-def test_one_key(shared):
+def test_single_key_operations_work(shared):
     with connect(shared) as db:
         assert db.get("k") is None and not db.exists("k")
         assert db.put("k", "väl") == 1
@@ -67,7 +67,7 @@ def test_one_key(shared):
         assert db.get(odd).value == odd
 
 
-def test_many_keys(cluster):
+def test_multi_key_operations_work(cluster):
     with connect(cluster) as db:
         items = {b"m/%03d" % n: b"\xfe%d" % n for n in range(250)}
         assert db.put_many(items) == 250
@@ -86,7 +86,7 @@ def test_many_keys(cluster):
         assert db.stats()["keys"] == 0
 
 
-def test_indexes(shared):
+def test_keys_are_found_through_an_index(shared):
     with connect(shared) as db:
         db.put_many({f"p/{n}": json.dumps({"user": {"age": n % 7}}) for n in range(50)})
         assert db.create_index("ages", "user.age") is True
@@ -106,7 +106,7 @@ def test_indexes(shared):
         assert db.delete_prefix("p/") == 50
 
 
-def test_transactions_and_rate_limits(shared):
+def test_transactions_and_rate_limits_work(shared):
     with connect(shared) as db:
         free = [{"key": "{u}seat", "exists": False}]
         take = [{"op": "put", "key": "{u}seat", "value": "12A"}]
@@ -118,7 +118,7 @@ def test_transactions_and_rate_limits(shared):
         assert allowed == [True, True, True, False, False]
 
 
-def test_a_watch_goes_on_while_nodes_die_and_tells_each_change_once(cluster):
+def test_a_watch_delivers_each_change_once_while_nodes_die(cluster):
     seen, ready = [], threading.Event()
 
     def look():
@@ -156,7 +156,7 @@ def test_counters_count_once_while_leaders_are_killed(cluster):
             assert db.increment("once") == number
 
 
-def test_what_a_node_took_before_it_died_has_an_unknown_outcome():
+def test_a_request_that_a_node_received_before_it_died_has_an_unknown_outcome():
     listener = socket.create_server(("127.0.0.1", 0))
 
     def serve():
@@ -179,7 +179,7 @@ def test_what_a_node_took_before_it_died_has_an_unknown_outcome():
     node.join()
 
 
-def test_reads_may_be_bounded(shared):
+def test_reads_may_have_bounded_staleness(shared):
     with connect(shared, consistency="bounded", bound=5) as db:
         db.put("bounded", "v")
         assert db.get("bounded").text == "v"
@@ -286,7 +286,7 @@ def test_a_child_process_does_not_release_its_parents_locks(shared):
             assert not held.lost and session.info("fork/lock")["holders"]
 
 
-def test_addresses(shared):
+def test_node_addresses_are_parsed_and_invalid_ones_are_refused(shared):
     hosts = nodes_of(shared)
     for given in (f"http://{hosts[0]}", f"http://{hosts[0]}/", f" {hosts[0]} , {hosts[1]},",
                   [f"http://{host}" for host in hosts]):
@@ -335,7 +335,7 @@ def test_a_deposed_leader_changes_nothing(shared):
         assert db.get("fences/k").text == "next"
 
 
-def test_a_lock_that_was_released_is_no_fence(shared):
+def test_a_released_lock_cannot_be_used_as_a_fence(shared):
     with connect(shared) as db, quorate.LockSession(nodes_of(shared), timeout=30) as session:
         with session.acquire("fences/lock") as held:
             db.put("fences/l", "in time", fence=held)
@@ -365,7 +365,7 @@ def test_a_lock_session_keeps_threads_from_sharing_its_locks(shared):
             pass
 
 
-def test_nobody_there():
+def test_an_unreachable_cluster_raises_unavailable():
     with quorate.Client("127.0.0.1:1", timeout=0.3) as db:
         with pytest.raises(quorate.Unavailable):
             db.put("k", "v")
@@ -397,7 +397,7 @@ def test_no_response_sends_a_password_to_another_address():
     assert not thread.is_alive(), "the second try went elsewhere"
 
 
-def test_the_code_of_its_page_names_what_is_there():
+def test_the_readme_uses_only_names_that_the_package_has():
     blocks = re.findall(r"^```python\n(.*?)^```$", (PACKAGE / "README.md").read_text(), re.M | re.S)
     assert len(blocks) >= 2
     for text in blocks:

@@ -39,7 +39,7 @@ def interruptible():
     signal.signal(signal.SIGINT, signal.default_int_handler)
 
 
-def test_types(tmp_path):
+def test_the_package_and_its_examples_pass_strict_mypy(tmp_path):
     """mypy --strict accepts the examples and the package, and finds a mistake in a program."""
     wrong = tmp_path / "wrong.py"
     wrong.write_text('import quorate\nprint(quorate.Client(tokn="x").put("a", "b", if_new=True))\n')
@@ -70,7 +70,7 @@ def test_the_code_of_the_readme_runs(shared, monkeypatch, tmp_path):
     asyncio.run(names["main"]())
 
 
-def test_sessions(shared, monkeypatch):
+def test_the_web_session_example_logs_users_in(shared, monkeypatch):
     from fastapi import testclient as testing  # pylint: disable=import-outside-toplevel
     monkeypatch.setenv("QUORATE_NODES", ",".join(nodes_of(shared)))
     monkeypatch.syspath_prepend(str(EXAMPLES))
@@ -89,7 +89,7 @@ def test_sessions(shared, monkeypatch):
         assert refused and int(refused[0].headers["retry-after"]) >= 1
 
 
-def test_worker(shared):
+def test_the_worker_example_processes_messages_and_reports_failures(shared):
     with quorate.Queue("mails", nodes_of(shared), timeout=30) as mails:
         number, broken = mails.send_many(["ada@example.org", "nobody"])
         worker = start(shared, "worker.py")

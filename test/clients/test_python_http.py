@@ -32,7 +32,7 @@ def test_a_response_may_come_in_any_pieces(data, status, body):
         assert (reader.answer.status, reader.answer.body) == (status, body)
 
 
-def test_headers_have_any_case():
+def test_header_names_are_case_insensitive():
     reader = Reader()
     reader.feed(b"HTTP/1.1 421 X\r\nQUORATE-leader: Host:8001 \r\nContent-Length: 0\r\n\r\n")
     assert reader.answer.header("Quorate-Leader") == "Host:8001"
@@ -44,7 +44,7 @@ def test_headers_have_any_case():
     b"HTTP/1.1 200 OK\r\nContent-Length: -1\r\n\r\n",
     b"HTTP/1.1 200 OK\r\nContent-Length: 1\r\n\r\ntoo much",
     CHUNKED + b"zz\r\n", CHUNKED + b"-1\r\n", CHUNKED + b"3\r\nabcdef\r\n"])
-def test_what_is_no_response_is_refused(data):
+def test_a_malformed_response_is_refused(data):
     with pytest.raises(ProtocolError):
         Reader().feed(data)
 
@@ -66,7 +66,7 @@ def test_a_stream_gives_whole_lines():
     assert lines.complete
 
 
-def test_threads_that_find_a_node_gone_move_on_together():
+def test_threads_fail_over_together_from_a_dead_node():
     first, second, third = nodes = [Node("a", port) for port in (1, 2, 3)]
     route = Route(nodes)
     route.leave(first)
@@ -102,13 +102,13 @@ def full(timeout):
 
 
 @pytest.mark.parametrize("oversleeps", [0, 0.7])
-def test_a_try_in_the_last_moment_does_not_hide_why_the_others_failed(monkeypatch, oversleeps):
+def test_a_retry_just_before_the_deadline_does_not_hide_earlier_errors(monkeypatch, oversleeps):
     for tenths in range(3, 100):
         with pytest.raises(quorate.ResourceExhausted):
             tries(monkeypatch, tenths / 10, full, oversleeps)
 
 
-def test_a_try_without_a_response_leaves_the_outcome_unknown(monkeypatch):
+def test_an_attempt_without_a_response_leaves_the_outcome_unknown(monkeypatch):
     outcomes = [full(0.01), full(1)]
     with pytest.raises(quorate.UnknownOutcome):
         tries(monkeypatch, 3, lambda timeout: outcomes.pop() if outcomes else full(timeout))

@@ -145,7 +145,7 @@ def test_each_method_refuses_wrong_numbers_and_a_string_for_a_list(nodes, twin, 
     assert [each for method in methods for each in accepted(method, use)] == []
 
 
-def test_options_of_clients_and_tasks_are_refused_likewise(nodes, twin, opened, monkeypatch):
+def test_invalid_options_are_refused(nodes, twin, opened, monkeypatch):
     monkeypatch.setitem(GOOD, "nodes", nodes)
     for kind in (twin.Client, twin.Queue, twin.Cache, twin.Tasks):
         assert accepted(kind, opened) == []
@@ -164,12 +164,12 @@ def test_options_of_clients_and_tasks_are_refused_likewise(nodes, twin, opened, 
             wrong()
 
 
-def test_one_message_is_not_a_list_of_its_field_names(nodes, twin, opened, finish):
+def test_a_single_message_is_not_iterated_as_a_list_of_messages(nodes, twin, opened, finish):
     with pytest.raises(TypeError, match="messages must be a list"):
         finish(opened(twin.Queue("q", nodes)).send_many({"body": "1"}))
 
 
-def test_a_short_time_does_not_become_zero_which_can_mean_forever():
+def test_a_short_duration_is_not_rounded_down_to_zero():
     assert [types.duration(each) for each in (0, 0.0001, 1.001)] == ["0ms", "1ms", "1001ms"]
     with pytest.raises(ValueError, match="negative"):
         types.duration(-0.0001)

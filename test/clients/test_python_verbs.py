@@ -176,7 +176,7 @@ def route_of(method, target):
     return min(found, key=lambda route: route.count("{"))
 
 
-def test_the_client_requests_each_route_or_has_a_reason(single, monkeypatch):
+def test_the_client_covers_every_route_that_is_not_explicitly_exempt(single, monkeypatch):
     sent, request = [], calls.Settings.request
 
     def note(settings, call, node):
@@ -226,7 +226,7 @@ def test_writes_of_many_keys_are_fenced(single):
         assert db.get("{t}a").text == "1" and db.delete("{t}a")
 
 
-def test_asyncio_lists_in_pages_also_over_partitions(single):
+def test_the_async_client_paginates_across_partitions(single):
     async def work():
         async with aio.Client(nodes_of(single)) as db, aio.Queue("wide", nodes_of(single)) as wide:
             await wide.configure(partitions=3)

@@ -447,7 +447,7 @@ def measure(cluster, bomb):
 
 @pytest.mark.soak
 @pytest.mark.parametrize("kind", KINDS)
-def test_a_bomb_disturbs_nobody(calm, kind):
+def test_an_expensive_request_does_not_stall_other_clients(calm, kind):
     assert resp(calm.running()[0], ("SET", "{t}big", "x" * BIG)) == b"+OK\r\n"
     waits = {}
     for name, bomb in KINDS[kind].items():
@@ -479,7 +479,7 @@ FEW = {
 
 
 @pytest.mark.parametrize("kind", KINDS)
-def test_a_node_serves_after_a_bomb_and_its_memory_is_bounded(directory, kind):
+def test_a_node_survives_an_expensive_request_with_bounded_memory(directory, kind):
     with Cluster(directory, count=1) as made:
         node = made.start().nodes[1]
         assert resp(node, ("SET", "{t}big", "x" * BIG)) == b"+OK\r\n"
@@ -519,7 +519,7 @@ def test_a_pipeline_may_copy_more_than_a_transaction(steady):
         assert resp(node, *copies, lines=len(copies)) == b":1\r\n" * len(copies)
 
 
-def test_short_of_memory_a_node_refuses_growth_and_serves_the_rest(directory, keep):
+def test_a_node_low_on_memory_refuses_only_writes_that_add_data(directory, keep):
     with Cluster(directory, settings={**STEADY, "memory.state_max": "128MiB"}) as made:
         node = made.start().running()[0]
         client = node.client(30)

@@ -74,7 +74,7 @@ def keys_there(node, keys):
     return found
 
 
-def test_keys_end_in_time_though_the_clock_of_one_node_is_ahead(start):
+def test_keys_expire_on_time_although_one_clock_is_ahead(start):
     """Covers both cases: that node leads when the keys are written, or becomes leader later."""
     cluster, of = start(3)
     of[1].set_clock_ahead(HOUR)

@@ -77,7 +77,7 @@ def test_a_registered_worker_outlives_the_leader(cluster):
     leader.start()
 
 
-def test_a_worker_taken_for_dead_and_its_successor_count_once(steady):
+def test_a_task_counts_once_if_its_worker_is_wrongly_presumed_dead(steady):
     """A result belongs to an attempt, and only the newest attempt counts."""
     client = steady.running()[0].client(30)
     attempts = []
@@ -97,7 +97,7 @@ def test_a_worker_taken_for_dead_and_its_successor_count_once(steady):
     client.close()
 
 
-def test_no_node_shows_what_was_not_agreed(cluster):
+def test_no_node_shows_uncommitted_tasks(cluster):
     """State comes only from the log, so each node has a prefix of the same list."""
     group = group_of_runs(cluster)
     client = cluster.running()[0].client(30)

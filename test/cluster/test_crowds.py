@@ -438,7 +438,7 @@ def a_large_transaction_that_a_monitor_sees_escaped(api):
 
 
 @pytest.mark.parametrize("name", SCENARIOS)
-def test_the_node_keeps_responding(directory, keep, name):
+def test_a_node_stays_responsive_under_each_mass_load(directory, keep, name):
     settings = {**STEADY, "cluster.partitions": 1, "storage.sync": "never"}
     with Cluster(directory, count=1, settings=settings) as cluster:
         node = cluster.start().nodes[1]

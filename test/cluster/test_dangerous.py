@@ -82,7 +82,7 @@ def audited(node, user, outcome="asked"):
     return [line["deed"] for line in lines]
 
 
-def test_no_way_leads_around_a_denial(node):
+def test_a_denied_command_cannot_be_reached_by_another_route(node):
     token = token_of(node, "careful", "--grant", "writer:kv:", "--deny", "dangerous")
     client = connect(node, token)
     client.rpush("list", 1)

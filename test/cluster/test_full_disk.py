@@ -133,7 +133,7 @@ def is_refused(client, key):
 
 
 @pytest.mark.parametrize("small", [(1, 2, 3), (2, 3)], ids=["all", "others"])
-def test_nearly_full_disks_refuse_growth_and_serve_the_rest(directory, small_disks, keep, small):
+def test_nearly_full_disks_refuse_only_writes_that_add_data(directory, small_disks, keep, small):
     with small_cluster(directory, {n: small_disks[n - 1] for n in small}) as cluster:
         node = cluster.start().nodes[1]
         client = redis.Redis(port=node.resp, socket_timeout=60)

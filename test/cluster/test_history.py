@@ -46,16 +46,16 @@ BAD = {
 
 
 @pytest.mark.parametrize("story", GOOD)
-def test_a_register_could_have_said_so(story):
+def test_linearizable_histories_are_accepted(story):
     assert linearizable(GOOD[story])
 
 
 @pytest.mark.parametrize("story", BAD)
-def test_no_register_could_have_said_so(story):
+def test_non_linearizable_histories_are_rejected(story):
     assert not linearizable(BAD[story])
 
 
-def test_keys_are_judged_one_by_one():
+def test_each_key_is_checked_separately():
     history = History()
     history.add(Operation(1, "write", "good", "a", 0, 1))
     history.add(Operation(1, "write", "bad", "a", 0, 1))
@@ -89,7 +89,7 @@ def real_register(seed, count, clients=6):
 
 
 @pytest.mark.parametrize("seed", range(20))
-def test_what_a_register_did_passes_and_one_wrong_answer_does_not(seed):
+def test_a_real_register_history_passes_and_fails_with_one_wrong_response(seed):
     operations = real_register(seed, 150)
     assert linearizable(operations)
     last = max(o.end for o in operations if o.end != UNKNOWN)

@@ -16,7 +16,7 @@ VICTIMS = {
 
 
 @pytest.mark.parametrize("who", VICTIMS)
-def test_killed_again_and_again_under_load(cluster, rounds, who):
+def test_repeated_kills_under_load_lose_no_write(cluster, rounds, who):
     with Load(cluster) as load:
         for _ in range(rounds(5, quick=2)):
             load.wait_acknowledged(20)

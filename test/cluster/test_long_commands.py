@@ -89,7 +89,7 @@ def cluster_status(node):
                           capture_output=True, text=True, timeout=60, check=False).stdout
 
 
-def test_a_long_command_and_its_client_are_named(three):
+def test_a_long_command_is_reported_with_its_client(three):
     own, other = three.followers()
     before = links_down(own)
     with sent(own, long_command(own, 2 * SECONDS)) as address:
@@ -211,7 +211,7 @@ def test_a_transaction_that_only_reads_stays_out_of_the_log(three):
 
 
 @pytest.mark.parametrize("command", ["SORT list", "ONCE id KV.TXN THEN 2 llen list"])
-def test_only_the_leader_runs_the_commands_of_a_reader(directory, tmp_path, keep, command):
+def test_commands_of_a_read_only_user_run_only_on_the_leader(directory, tmp_path, keep, command):
     with Cluster(directory, count=1, settings={**STEADY, **secured(tmp_path)}) as cluster:
         node = cluster.nodes[1]
         node.start()
@@ -458,7 +458,7 @@ def test_a_node_stays_ready_after_a_wait_for_a_lock_has_timed_out(directory, kee
 
 @pytest.mark.parametrize("role, scripts", [("writer", "different"), ("writer", "equal"),
                                            ("reader", "different")])
-def test_only_a_writers_scripts_that_time_out_make_a_node_unready(directory, tmp_path, keep, role,
+def test_script_timeouts_make_a_node_unready_only_for_writers(directory, tmp_path, keep, role,
                                                                   scripts):
     with Cluster(directory, count=1, settings={**STEADY, **secured(tmp_path)}) as cluster:
         node = cluster.nodes[1]
@@ -609,7 +609,7 @@ def restart(nodes):
         node.start()
 
 
-def test_a_halted_group_says_so_and_runs_again_without_the_command(three):
+def test_a_halted_group_is_reported_and_resumes_after_a_skip(three):
     nodes = list(three.nodes.values())
     number = crash_twice(three, nodes)
     for node in nodes:
@@ -656,7 +656,7 @@ def rebuild(cluster, node):
     cluster.wait_healthy(120)
 
 
-def test_a_restart_retries_the_command(directory, keep):
+def test_a_restart_retries_the_command_that_halted_a_group(directory, keep):
     with Cluster(directory, count=1, settings=ONE_PARTITION) as cluster:
         node = cluster.start().nodes[1]
         crash_twice(cluster, [node])

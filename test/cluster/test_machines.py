@@ -83,7 +83,7 @@ def accepts_absolute_expiry(client):
 
 
 @pytest.mark.parametrize("ahead", [2 * HOUR, -2 * HOUR])
-def test_absolute_expiry_times_are_refused_after_most_clocks_have_jumped(machines, ahead):
+def test_absolute_expiry_times_are_refused_after_a_majority_of_clocks_jumped(machines, ahead):
     cluster, of = machines
     node = cluster.nodes[1]
     client = redis.Redis(port=node.resp, protocol=2)
@@ -140,7 +140,7 @@ def test_a_key_whose_expiry_time_is_refused_is_not_restored(machines, tmp_path):
 
 
 @pytest.mark.parametrize("ahead", [2 * HOUR, -2 * HOUR])
-def test_a_clock_that_is_set_ends_no_lifetime_early_and_none_much_too_late(machines, ahead):
+def test_a_clock_jump_expires_no_key_early_or_much_too_late(machines, ahead):
     cluster, of = machines
     client = cluster.nodes[1].client(30)
     with Load(cluster) as load:
@@ -173,7 +173,7 @@ def put_takes(cluster):
 
 @on_both_engines
 @pytest.mark.parametrize("who", ["leader", "follower"])
-def test_a_disk_whose_syncs_take_a_tenth_of_a_second(machines, who):
+def test_writes_continue_while_one_disk_takes_100_ms_per_sync(machines, who):
     """With the plain storage engine, each sync blocks the loop. That exceeds the election timeout,
     so other nodes take over."""
     cluster, of = machines
@@ -189,7 +189,7 @@ def test_a_disk_whose_syncs_take_a_tenth_of_a_second(machines, who):
 
 
 @pytest.mark.parametrize("engine", ["uring", "plain"])
-def test_a_leader_with_a_slow_disk_hands_over(directory, keep, engine):
+def test_a_leader_with_a_slow_disk_transfers_leadership(directory, keep, engine):
     with Cluster(directory, settings={**STEADY, "storage.engine": engine}) as cluster:
         shim = build(directory)
         of = {node.number: Machine(node, shim) for node in cluster.nodes.values()}
@@ -221,7 +221,7 @@ def check_hand_over(cluster, of):
 
 
 @on_both_engines
-def test_all_disks_slow_at_once(machines):
+def test_leaders_do_not_move_if_all_disks_are_slow(machines):
     cluster, of = machines
     with Load(cluster) as load:
         load.wait_acknowledged(20)
@@ -237,7 +237,7 @@ def test_all_disks_slow_at_once(machines):
     load.verify()
 
 
-def test_a_frozen_disk_is_named(machines):
+def test_a_frozen_disk_is_reported(machines):
     cluster, of = machines
     node = cluster.followers()[0]
     client = cluster.leader().client(30)

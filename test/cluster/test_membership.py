@@ -146,7 +146,7 @@ def test_a_node_whose_directory_is_lost_is_rebuilt_under_its_own_number(cluster)
     load.verify()
 
 
-def test_a_lost_directory_and_a_node_that_was_away_make_no_majority(cluster):
+def test_a_wiped_node_and_an_outdated_node_form_no_majority(cluster):
     away, lost, keeper = cluster.nodes.values()
     with Load(cluster) as load:
         load.wait_acknowledged(50)
@@ -200,7 +200,7 @@ def test_a_node_that_has_joined_knows_its_cluster_when_it_starts_again(directory
         keep(cluster)
 
 
-def test_a_removed_node_says_so_and_ends(cluster):
+def test_a_removed_node_logs_its_removal_and_exits(cluster):
     node = cluster.join(4)
     cluster.wait_healthy()
     ask(cluster, "DELETE", "/cluster/nodes/4")
@@ -211,7 +211,7 @@ def test_a_removed_node_says_so_and_ends(cluster):
     cluster.wait_healthy()
 
 
-def test_a_node_that_was_away_when_it_was_removed_is_told_when_it_comes_back(cluster):
+def test_a_node_removed_while_offline_learns_of_it_when_it_returns(cluster):
     node = cluster.join(4)
     cluster.wait_healthy()
     node.kill()
@@ -234,7 +234,7 @@ def test_a_new_node_with_a_number_that_is_taken_is_refused(cluster):
     cluster.wait_healthy()
 
 
-def test_a_node_dies_while_it_is_being_added(cluster):
+def test_the_cluster_survives_a_node_that_dies_while_it_is_being_added(cluster):
     with Load(cluster) as load:
         load.wait_acknowledged(50)
         node = cluster.join(4)
@@ -246,7 +246,7 @@ def test_a_node_dies_while_it_is_being_added(cluster):
     load.verify()
 
 
-def test_a_change_that_nobody_confirms_is_said_to_be_possible_yet():
+def test_an_unconfirmed_membership_change_is_reported_as_an_unknown_outcome():
     """Simulates a lost majority: one node accepts the request, but no response arrives."""
     listener = socket.create_server(("127.0.0.1", 0))
     port = listener.getsockname()[1]

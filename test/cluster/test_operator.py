@@ -23,7 +23,7 @@ VALUES = 48
 VALUE_BYTES = 1_000_000
 
 
-def test_a_node_that_lost_its_data_is_ready_only_when_the_next_one_may_stop(cluster):
+def test_a_wiped_node_is_ready_only_when_another_node_can_safely_stop(cluster):
     one, two, three = cluster.nodes.values()
     client = one.client(30)
     for number in range(VALUES):
@@ -50,7 +50,7 @@ def test_a_node_that_is_far_behind_is_ready_only_when_it_has_caught_up(cluster):
     assert all(group["applied"] >= wanted[group["id"]] for group in three.status()["groups"])
 
 
-def test_the_status_says_who_may_stop_and_the_log_who_has_died(cluster):
+def test_status_shows_which_nodes_may_stop_and_the_log_shows_dead_nodes(cluster):
     one = cluster.nodes[1]
 
     def may_stop(expected):
@@ -178,7 +178,7 @@ def test_writers_are_slowed_down_when_snapshots_fall_behind(directory):
         assert metric(node, "quorate_node_throttled_micros_total") > 0
 
 
-def test_a_client_does_not_wander_into_another_cluster(directory):
+def test_a_client_does_not_fail_over_to_another_cluster(directory):
     with Cluster(f"{directory}/a", count=1) as ours, Cluster(f"{directory}/b", count=1) as other:
         mine, foreign = ours.start().nodes[1], other.start().nodes[1]
         assert mine.status()["cluster"] != foreign.status()["cluster"]

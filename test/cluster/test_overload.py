@@ -128,7 +128,7 @@ def scaled_cluster(directory, keep):
 
 
 @pytest.mark.soak
-def test_a_hundred_thousand_commands_at_once_hold_up_neither_leaders_nor_others(scaled_cluster):
+def test_a_hundred_thousand_commands_at_once_block_no_leader_or_client(scaled_cluster):
     """A node that read all pending input before sending anything would lose a dozen leaders in each
     run, and delay other clients by a fifth of a round. A correct node loses leaders only if the
     machine stalls, which does not happen three times in a row."""
@@ -164,7 +164,7 @@ def terms(cluster):
 
 
 @pytest.mark.soak
-def test_great_values_from_many_clients_end_no_leadership(slow_cluster):
+def test_large_values_from_many_clients_cause_no_election(slow_cluster):
     slow_cluster.wait_healthy()
     before = terms(slow_cluster)
     end = time.monotonic() + GREAT_SECONDS
@@ -192,7 +192,7 @@ def test_great_values_from_many_clients_end_no_leadership(slow_cluster):
     slow_cluster.wait_healthy()
 
 
-def test_a_crowd_and_large_values_all_get_their_responses(steady):
+def test_many_clients_with_large_values_all_get_their_responses(steady):
     """A smaller version of both loads, without limits on latency or elections."""
     crowd = Crowd(steady.nodes[1].resp, clients=40)
 

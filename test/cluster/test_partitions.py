@@ -36,7 +36,7 @@ def others(node):
     return [n for n in (1, 2, 3) if n != node.number]
 
 
-def test_a_leader_is_cut_off_from_the_majority(cluster, network, rounds):
+def test_the_majority_continues_when_the_leader_is_isolated(cluster, network, rounds):
     with Load(cluster) as load:
         for _ in range(rounds(3)):
             load.wait_acknowledged(20)
@@ -72,7 +72,7 @@ def test_a_follower_is_cut_off_and_comes_back_without_an_election_storm(cluster,
     load.verify()
 
 
-def test_no_majority_anywhere_acknowledges_nothing(cluster, network):
+def test_no_write_is_acknowledged_without_a_majority(cluster, network):
     client = cluster.nodes[1].client(20)
     assert client.insist("PUT", "/v1/kv/k", "before").ok
     network.split([1], [2], [3])
@@ -93,7 +93,7 @@ def test_no_majority_anywhere_acknowledges_nothing(cluster, network):
 
 
 @pytest.mark.parametrize("way", ["out", "in"])
-def test_a_leader_is_cut_off_one_way(cluster, network, rounds, way):
+def test_writes_continue_after_a_one_way_partition_of_the_leader(cluster, network, rounds, way):
     """The leader can only receive, or only send. In both cases the others must elect a new leader,
     or it must step down."""
     with Load(cluster) as load:
@@ -111,7 +111,7 @@ def test_a_leader_is_cut_off_one_way(cluster, network, rounds, way):
     load.verify()
 
 
-def test_a_ring_with_a_gap_goes_on(cluster, network):
+def test_writes_continue_when_two_of_three_nodes_cannot_reach_each_other(cluster, network):
     """Two nodes cannot reach each other, but the third reaches both."""
     with Load(cluster) as load:
         for gap in [(1, 2), (2, 3), (1, 3)]:
@@ -151,7 +151,7 @@ def test_all_leaders_move_to_the_node_that_reaches_both_ends_of_a_broken_link(cl
     cluster.wait(lambda: "" if len({node for node, _ in leaders()}) == 3 else "not balanced")
 
 
-def test_a_cable_that_flaps(cluster, network, rounds):
+def test_a_flapping_link_loses_no_write(cluster, network, rounds):
     with Load(cluster) as load:
         for turn in range(rounds(12, quick=5)):
             network.isolate(turn % 3 + 1)
@@ -163,7 +163,7 @@ def test_a_cable_that_flaps(cluster, network, rounds):
     load.verify()
 
 
-def test_a_partition_and_a_kill_at_once(cluster, network):
+def test_killing_an_isolated_leader_loses_no_write(cluster, network):
     with Load(cluster) as load:
         load.wait_acknowledged(20)
         leader = cluster.leader()
@@ -208,7 +208,7 @@ def stamps_of(seen):
 
 
 @pytest.mark.parametrize("leads", [True, False])
-def test_who_holds_a_lock_and_is_cut_off_has_stopped_before_another_begins(cluster, network, leads,
+def test_a_partitioned_lock_holder_stops_before_the_next_holder_starts(cluster, network, leads,
                                                                           tmp_path):
     """The lock holder and the only node that it knows are partitioned from the others."""
     seen = pathlib.Path(tmp_path) / "seen"

@@ -12,7 +12,7 @@ LEASES_OVER = 1.0  # elections start 150 to 300 ms after the last heartbeat
 
 
 @pytest.mark.parametrize("who", ["leader", "follower"])
-def test_paused_for_longer_than_its_lease(cluster, rounds, who):
+def test_pausing_a_node_for_longer_than_its_lease_loses_no_write(cluster, rounds, who):
     with Load(cluster) as load:
         for _ in range(rounds(4)):
             load.wait_acknowledged(20)
@@ -26,7 +26,7 @@ def test_paused_for_longer_than_its_lease(cluster, rounds, who):
     load.verify()
 
 
-def test_a_leader_that_wakes_up_does_not_read_what_it_knew(cluster, rounds):
+def test_a_leader_that_resumes_after_a_pause_serves_no_stale_read(cluster, rounds):
     """The hardest case for a lease: the read is already in the old leader's socket when it
     resumes."""
     for i in range(rounds(5, quick=2)):
@@ -50,7 +50,7 @@ def test_a_leader_that_wakes_up_does_not_read_what_it_knew(cluster, rounds):
         cluster.wait_healthy()
 
 
-def test_all_paused_at_once(cluster):
+def test_pausing_all_nodes_at_once_loses_no_write(cluster):
     with Load(cluster) as load:
         load.wait_acknowledged(20)
         for node in cluster.nodes.values():

@@ -50,7 +50,7 @@ def start_machines(cluster, processes):
     wait_until_spread(cluster, processes)
 
 
-def test_a_process_starts_again_and_a_machine_can_be_lost(directory):
+def test_a_killed_process_is_restarted_and_a_lost_machine_is_tolerated(directory):
     with Cluster(directory, settings={"processes": 2}) as cluster:
         start_machines(cluster, 2)
         first, second = cluster.nodes[1], cluster.nodes[2]
@@ -197,7 +197,7 @@ def test_client_kill_takes_an_id_from_the_list_of_another_node(cluster):
             other.read_response()
 
 
-def test_there_are_fewer_processes_only_after_one_was_removed(directory, timed):
+def test_the_process_count_can_be_lowered_only_after_a_removal(directory, timed):
     with Cluster(directory, count=1, settings={"processes": 4}) as cluster:
         node = cluster.nodes[1]
         configuration = node.directory / "quorate.conf"

@@ -16,7 +16,7 @@ from network import Network
 pytestmark = pytest.mark.disk
 
 
-def test_rolling_restart_under_load(cluster, rounds):
+def test_a_rolling_restart_under_load_loses_no_write(cluster, rounds):
     with Load(cluster) as load:
         for _ in range(rounds(2)):
             for node in cluster.nodes.values():
@@ -39,7 +39,7 @@ def test_a_graceful_stop_loses_nothing_and_ends_with_0(cluster):
     load.verify()
 
 
-def test_a_stopping_leader_hands_over(cluster, timed):
+def test_a_stopping_leader_transfers_leadership(cluster, timed):
     """A graceful stop transfers leadership, so no client waits for an election timeout."""
     leader = cluster.leader()
     client = next(n for n in cluster.running() if n is not leader).client(30)
@@ -64,7 +64,7 @@ def test_a_second_signal_stops_a_node_at_once(cluster):
     asking.close()
 
 
-def test_a_cluster_comes_back_where_all_nodes_have_moved(cluster):
+def test_a_cluster_restarts_after_all_addresses_have_changed(cluster):
     """The configuration files have the new addresses, but the cluster map in the log has the old
     ones."""
     client = cluster.nodes[1].client()
@@ -88,7 +88,7 @@ def test_a_cluster_comes_back_where_all_nodes_have_moved(cluster):
     client.close()
 
 
-def test_a_node_of_its_own_comes_back_with_its_data(directory):
+def test_a_single_node_restarts_with_its_data(directory):
     with Cluster(directory, count=1) as cluster:
         cluster.start()
         node = cluster.nodes[1]
@@ -146,7 +146,7 @@ def test_a_node_that_began_alone_is_rebuilt_by_those_that_joined_later(directory
     pytest.param(200_000, {"storage.snapshot_log_bytes": "1MiB",
                            "storage.snapshot_state_percent": 10}, id="short_log"),
     pytest.param(2_000_000, {}, id="defaults", marks=pytest.mark.soak)])
-def test_small_commands_become_a_snapshot_before_they_are_long_to_replay(directory, count,
+def test_many_small_commands_trigger_a_snapshot_before_replay_gets_slow(directory, count,
                                                                         settings):
     """Two million small commands are below the log size that otherwise triggers a snapshot."""
     with Cluster(directory, count=1, settings=settings) as cluster:
@@ -192,7 +192,7 @@ def test_a_lost_majority_takes_a_node_out_of_service(cluster):
     cluster.wait_healthy()
 
 
-def test_damage_that_a_start_finds_is_told_and_repaired(cluster):
+def test_damage_found_at_startup_is_reported_and_repaired(cluster):
     client = cluster.nodes[1].client()
     for number in range(20):
         assert client.insist("PUT", f"/v1/kv/key-{number}", b"a value to be damaged").ok
@@ -211,7 +211,7 @@ def test_damage_that_a_start_finds_is_told_and_repaired(cluster):
     assert " recovery note=" in node.log_text()
 
 
-def test_a_log_that_is_gone_is_told_and_rebuilt(cluster):
+def test_a_missing_log_is_reported_and_rebuilt(cluster):
     node = cluster.followers()[0]
     node.kill()
     shutil.rmtree(node.data / "wal")

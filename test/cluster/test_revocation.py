@@ -152,7 +152,7 @@ def test_a_flood_of_logins_does_not_keep_the_streams_of_a_deleted_user_open(node
         assert b"secret" not in rest_of(stream, b"secret")
 
 
-def test_a_tracking_client_learns_nothing_about_later_writes(node, stack):
+def test_a_revoked_tracking_client_gets_no_more_invalidations(node, stack):
     set_grants(node, WRITER)
     link = send_resp(stack, node, "hello 3", "client tracking on", "get key")
     assert rest_of(link, b"_\r\n")

@@ -163,7 +163,7 @@ def check_who_may_call(node, ours, other):
         assert len(said) <= len(greeting), f"{what}: {said!r}"
 
 
-def test_with_tls_only_those_who_belong_get_in(directory, certificates):
+def test_tls_admits_only_clients_with_a_trusted_certificate(directory, certificates):
     ours, other = certificates
     settings = {"tls.directory": str(ours), "tls.clients": "required"}
     with Cluster(directory, settings=settings) as cluster:
@@ -299,7 +299,7 @@ def rows_of_queues(sender):
     )
 
 
-def test_only_who_may_gets_in(directory, root_token):
+def test_access_control_admits_only_authorized_users(directory, root_token):
     settings = {"access.control": True, "access.root_token_file": str(root_token)}
     root = bearer("r" * 48)
     with Cluster(directory, settings=settings) as cluster:
@@ -413,7 +413,7 @@ def test_open_connections_lose_the_rights_of_their_user(directory, root_token, c
         tracking.read()  # returns once the node has closed the connection
 
 
-def test_a_grant_may_name_each_service_that_there_is(directory, root_token):
+def test_a_grant_may_name_any_service(directory, root_token):
     settings = {"access.control": True, "access.root_token_file": str(root_token)}
     root = bearer("r" * 48)
     with Cluster(directory, count=1, settings=settings) as cluster:
@@ -436,7 +436,7 @@ def test_a_grant_may_name_each_service_that_there_is(directory, root_token):
         assert [grant["service"] for grant in made["grants"]] == services
 
 
-def test_a_lock_needs_rights_over_its_owner_and_the_command_says_so(directory, root_token):
+def test_the_lock_command_reports_missing_rights_on_the_owner_name(directory, root_token):
     settings = {"access.control": True, "access.root_token_file": str(root_token)}
     with Cluster(directory, count=1, settings=settings) as cluster:
         node = cluster.nodes[1]

@@ -27,7 +27,7 @@ def acknowledges(node, key):
         client.close()
 
 
-def test_a_copied_node_stays_outside_and_says_why_until_the_first_has_ended(cluster):
+def test_a_cloned_node_is_refused_with_a_reason_until_the_original_exits(cluster):
     first, second = cluster.nodes[2], copy_of(cluster, 2)
     try:
         with Load(cluster) as load:

@@ -13,7 +13,7 @@ def quorate(node, *words):
                           capture_output=True, timeout=60, check=False)
 
 
-def test_a_new_cluster_is_at_the_level_of_its_release_and_finalize_needs_every_node(cluster):
+def test_a_new_cluster_has_the_newest_format_level_and_finalize_needs_all_nodes(cluster):
     node = cluster.nodes[1]
     cluster.wait(lambda: "" if all(n["version"] for n in node.status()["nodes"]) else "no versions")
     status = node.status()

@@ -44,7 +44,7 @@ def voters(status):
     return [group["voters"] for group in status["groups"]]
 
 
-def test_nine_nodes_lose_any_zone_and_no_group(directory):
+def test_nine_nodes_keep_every_group_available_when_any_zone_fails(directory):
     zones = "aaabbbccc"
     with Cluster(directory, count=9, settings=in_zones(zones)) as cluster:
         cluster.start()
@@ -66,7 +66,7 @@ def test_nine_nodes_lose_any_zone_and_no_group(directory):
         load.verify()
 
 
-def test_a_zone_with_a_majority_is_named_until_a_third_zone_comes(directory):
+def test_a_zone_that_holds_a_majority_is_reported_until_a_third_zone_joins(directory):
     with Cluster(directory, settings=in_zones("aabc")) as cluster:
         node = cluster.start().nodes[3]
         wait_for_line(cluster, node,
@@ -135,7 +135,7 @@ def assert_strict_reads_fail(node):
                 assert link.recv(100)[:1] in (b"", b"-"), words
 
 
-def test_only_a_minority_with_the_setting_reads_and_it_says_that_the_value_may_be_old(directory):
+def test_a_minority_serves_reads_only_if_configured_and_marks_them_stale(directory):
     def reads(node):
         return node.client(30).get("/v1/kv/a?timeout=500ms")
 

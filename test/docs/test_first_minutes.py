@@ -73,11 +73,11 @@ def test_wrong_usage_says_what_to_do_and_ends_with_2(words):
     assert done.stderr
 
 
-def test_version():
+def test_version_prints_the_release_number():
     assert re.fullmatch(rb"quorate \d+\.\d+\.\d+\S*\n", run("version").stdout)
 
 
-def test_kv_put_get_del(kv):
+def test_kv_puts_gets_and_deletes_a_key(kv):
     assert kv("put", "greeting", "hello").returncode == 0
     got = kv("get", "greeting")
     assert (got.returncode, got.stdout.rstrip(b"\n")) == (0, b"hello")
@@ -99,7 +99,7 @@ def test_an_error_says_what_to_do(shared, words, advice):
     assert advice in run(*words[:2], "--node", node, *words[2:]).stderr.decode()
 
 
-def test_the_port_for_redis_clients_is_named_at_once(shared):
+def test_using_the_redis_port_for_http_is_reported_at_once(shared):
     done = run("kv", "put", "k", "v", "--node", f"127.0.0.1:{shared.nodes[1].resp}")
     assert done.returncode == 1, "nothing was done"
     assert b"this port is for Redis clients, not for HTTP\nBy default, a node" in done.stderr
@@ -140,7 +140,7 @@ def test_every_keyspace_is_a_region_of_the_cache(shared):
     assert hint not in run("cache", "info", "tuned", *node).stdout
 
 
-def test_what_has_no_text_of_its_own_is_a_table(shared):
+def test_a_response_without_a_custom_format_is_printed_as_a_table(shared):
     node = "--node", f"127.0.0.1:{shared.nodes[1].http}"
     assert run("lock", "open", "ada", *node).returncode == 0
     waited = run("lock", "wait", "ada", *node).stdout.decode()
@@ -150,7 +150,7 @@ def test_what_has_no_text_of_its_own_is_a_table(shared):
     assert json.loads(run("lock", "stats", "--json", *node).stdout)["deadlocks_resolved"] == 0
 
 
-def test_kv_scan_and_incr(kv):
+def test_kv_scans_and_increments_keys(kv):
     for name in ["scan/b", "scan/a", "scan/c"]:
         assert kv("put", name, name.upper()).returncode == 0
     lines = kv("scan", "scan/").stdout.decode().splitlines()
@@ -178,7 +178,7 @@ def test_output_that_cannot_be_written_is_an_error(kv, shared, words):
 
 @pytest.mark.parametrize("words", [["put", "hollow", "-"], ["put", "hollow"], ["import"],
                                    ["put-many"], ["txn"]])
-def test_a_directory_is_no_empty_input(kv, shared, tmp_path, words):
+def test_a_directory_as_input_is_an_error(kv, shared, tmp_path, words):
     node = f"127.0.0.1:{shared.nodes[1].http}"
     source = os.open(tmp_path, os.O_RDONLY)
     try:
@@ -196,13 +196,13 @@ def test_a_directory_is_no_empty_input(kv, shared, tmp_path, words):
     (["config", "show", "HERE"], 2), (["audit", "verify", "HERE"], 1),
     (["server", "--http-listen", "127.0.0.1:0", "--raft-listen", "127.0.0.1:0",
       "--resp-listen", "", "--data", "HERE/data", "--pid-file", "HERE"], 1)])
-def test_a_directory_in_a_file_s_place_is_named(tmp_path, words, code):
+def test_a_directory_given_as_a_file_is_named_in_the_error(tmp_path, words, code):
     done = run(*[word.replace("HERE", str(tmp_path)) for word in words])
     assert done.returncode == code, done.stderr
     assert str(tmp_path).encode() in done.stderr and b"terminate" not in done.stderr
 
 
-def test_what_a_node_took_before_it_died_may_have_been_done():
+def test_a_request_that_a_node_received_before_it_died_has_an_unknown_outcome():
     listener = socket.create_server(("127.0.0.1", 0))
 
     def serve():
@@ -226,7 +226,7 @@ def test_what_a_node_took_before_it_died_may_have_been_done():
     assert b"deleted 7 before the error" in done.stderr and b"unknown_outcome" in done.stderr
 
 
-def test_a_node_may_be_named_as_in_a_url(directory):
+def test_a_node_address_may_be_a_url(directory):
     port = free_port()
     with subprocess.Popen([BINARY, "server", "--data", str(directory), "--resp-listen", "",
                            "--http-listen", f"[::1]:{port}", "--raft-listen", "127.0.0.1:0"],
@@ -245,17 +245,17 @@ def test_a_node_may_be_named_as_in_a_url(directory):
 @pytest.mark.parametrize("word, meant", [("get", "kv get"), ("set", "kv put"),
                                          ("status", "cluster status"), ("produce", "queue produce"),
                                          ("lok", "lock")])
-def test_a_command_is_found_where_it_is(word, meant):
+def test_a_misplaced_subcommand_gets_a_suggestion(word, meant):
     assert f"did you mean {meant}?" in run(word, "k").stderr.decode()
 
 
-def test_kv_with_nobody_there_ends_with_3():
+def test_kv_exits_with_3_if_no_node_is_reachable():
     done = run("kv", "put", "k", "v", "--node", f"127.0.0.1:{free_port()}", "--timeout", "1")
     assert done.returncode == 3
     assert b"unavailable" in done.stderr
 
 
-def test_a_command_says_at_once_that_nobody_listens():
+def test_a_refused_connection_is_reported_at_once():
     done = run("kv", "get", "k", "--node", f"127.0.0.1:{free_port()}", "--timeout", "500ms")
     first = done.stderr.splitlines()[0]
     assert first.startswith(b"waiting for up to 500 ms: ") and b"refused" in first, first
@@ -327,7 +327,7 @@ def test_an_error_says_whether_to_retry(curl):
     assert json.loads(curl("/v1/kv/k?ttl=soon", "-X", "PUT"))["error"]["code"] == "invalid_argument"
 
 
-def test_a_key_with_a_lifetime_ends(curl, shared):
+def test_a_key_with_a_ttl_expires(curl, shared):
     begun = time.monotonic()
     curl("/v1/kv/short?ttl=3s", "-X", "PUT", "-d", "x")
     assert curl("/v1/kv/short") == b"x" or time.monotonic() - begun > 3 * 7 / 8
@@ -344,7 +344,7 @@ def test_the_description_of_the_api_is_json_and_names_every_path(curl):
             assert operation["summary"], (path, method)
 
 
-def test_the_documentation_page_needs_nobody_else(curl):
+def test_the_documentation_page_loads_no_external_resources(curl):
     page = curl("/docs", "-f").decode()
     assert "<html" in page.lower()
     assert not re.search(r"""(src|href)=["'](https?:)?//""", page)
@@ -365,7 +365,7 @@ def test_metrics_can_be_parsed(curl):
     assert "quorate_node_ready" in typed
 
 
-def test_metrics_have_nothing_of_commands_that_nobody_called(curl):
+def test_metrics_omit_commands_that_were_never_called(curl):
     text = curl("/metrics").decode()
     assert "quorate_resp_connections" in text
     assert 'command="getex"' not in text
@@ -386,7 +386,7 @@ def test_metrics_are_json_too(curl, shared):
 
 
 
-def test_health_and_readiness(curl):
+def test_the_health_and_readiness_endpoints_respond(curl):
     assert curl("/healthz", "-f") == b"ok\n"
     assert curl("/readyz", "-f") == b"ready\n"
 
@@ -408,7 +408,7 @@ def test_a_wrong_configuration_is_refused_with_its_line(tmp_path, text, complain
         assert complaint in done.stderr.decode()
 
 
-def test_a_configuration_that_is_not_there_is_named(tmp_path):
+def test_a_missing_configuration_file_is_named_in_the_error(tmp_path):
     done = run("server", "--config", str(tmp_path / "absent"))
     assert done.returncode == 2
     assert "absent" in done.stderr.decode()
@@ -421,7 +421,7 @@ def second(shared, **changes):
     return run("server", *[w for k, v in words.items() for w in (f"--{k}", v)])
 
 
-def test_fresh_removes_nothing_of_a_cluster_that_runs(tmp_path):
+def test_dev_fresh_does_not_delete_the_data_of_a_running_cluster(tmp_path):
     node = tmp_path / "node1"
     node.mkdir()
     (node / "identity").write_text("dear")
@@ -469,7 +469,7 @@ def until_it_says_where_to_look(process):
     return text
 
 
-def test_dev_says_where_to_look_and_serves(own_network, tmp_path):
+def test_dev_prints_its_addresses_and_serves_requests(own_network, tmp_path):
     process = subprocess.Popen(
         [*own_network, "setpriv", "--pdeathsig", "TERM", BINARY, "dev", "--nodes", "3", "--dir",
          str(tmp_path / "dev")],
@@ -497,7 +497,7 @@ def test_dev_says_where_to_look_and_serves(own_network, tmp_path):
         process.wait(30)
 
 
-def test_dev_goes_on_with_as_many_nodes_as_it_has(own_network, tmp_path):
+def test_dev_restarts_with_its_previous_number_of_nodes(own_network, tmp_path):
     def run(*words):
         """Runs `quorate dev` until it is ready, and returns its output."""
         with subprocess.Popen(
@@ -519,7 +519,7 @@ def test_dev_goes_on_with_as_many_nodes_as_it_has(own_network, tmp_path):
     assert "ready: 2 nodes." in run("--nodes", "2", "--fresh")
 
 
-def test_as_many_wait_to_be_accepted_as_the_system_allows(own_network, tmp_path):
+def test_the_listen_backlog_is_the_system_maximum(own_network, tmp_path):
     """The listen backlog must be large: all clients of a failed node reconnect at once."""
     most = ["sh", "-c", "echo 20000 > /proc/sys/net/core/somaxconn && exec \"$@\"", "sh"]
     process = subprocess.Popen(

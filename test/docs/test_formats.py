@@ -54,7 +54,7 @@ def refusal_of(node):
     return "\n".join(node.log_text().splitlines()[-3:])
 
 
-def test_the_page_lists_each_version_of_the_code():
+def test_the_formats_page_lists_each_format_version_in_the_code():
     listed = {((PAGE.parent / path).resolve(), name, number) for number, name, path
               in re.findall(r"\| (\d+) \| \[(\w+)\]\((\S+)\) \|", PAGE.read_text())}
     found = {(path, name, number) for folder in ("src", "programs")

@@ -83,7 +83,7 @@ SHOWN = {"../originals": ["LEADER UPTIME", '{"price": 1.50}', '"job_id":'],
          "kv": ["allowed\n", '"value":1']}
 
 
-def test_queues_from_python(shared, capsys):
+def test_the_python_examples_for_queues_work(shared, capsys):
     first, fencing = blocks("python", "queues")
     exec(at(shared, first), {})  # pylint: disable=exec-used
     assert capsys.readouterr().out == "resize 4711\n"
@@ -92,7 +92,7 @@ def test_queues_from_python(shared, capsys):
     assert names["message"].text == "resize 4712"
 
 
-def test_the_cache_from_python(shared, capsys):
+def test_the_python_examples_for_the_cache_work(shared, capsys):
     names = {}
     for block in blocks("python", "cache"):
         exec(at(shared, block), names)  # pylint: disable=exec-used
@@ -110,7 +110,7 @@ def test_tasks_from_python(shared, tmp_path, capsys):
         assert shown in said
 
 
-def test_python(shared):
+def test_the_python_examples_for_locks_work(shared):
     fencing, recipes = blocks("python")
     names = {}
     exec(at(shared, fencing), names)  # pylint: disable=exec-used

@@ -115,7 +115,7 @@ def complaint(schema, value, place="answer"):
     return next(filter(None, (complaint(*part) for part in parts)), "")
 
 
-def test_the_committed_description_is_that_of_the_program(directory):
+def test_the_committed_openapi_file_matches_the_server(directory):
     """Makes API changes visible in diffs. `QUORATE_REWRITE=1 ./dev pytest` updates the file."""
     with Cluster(directory, count=1) as cluster:
         cluster.start()
@@ -126,7 +126,7 @@ def test_the_committed_description_is_that_of_the_program(directory):
     assert COMMITTED.read_text().splitlines() == actual.splitlines()
 
 
-def test_answers_are_as_described(directory):
+def test_responses_match_their_schemas(directory):
     checked = 0
     with Cluster(directory, count=1) as cluster:
         cluster.start()
@@ -201,7 +201,7 @@ def test_the_description_has_the_bounds_of_parameters(directory):
             assert said.status_code == 400, (method, path, name, said.text)
 
 
-def test_the_description_names_all_that_a_body_may_say(directory):
+def test_the_description_lists_every_field_of_a_request_body(directory):
     """The error for an unknown field lists the known fields, which must match the schema."""
     checked = 0
     with Cluster(directory, count=1) as cluster, httpx.Client(timeout=30) as http:

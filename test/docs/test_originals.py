@@ -57,7 +57,7 @@ def test_a_test_run_survives_its_coordinator(directory):
 @pytest.mark.parametrize("job, column, expected", [
     ("simple", "value", [2, 202, 402]), ("stateful", "total", [0, 102, 201]),
     ("chained", "value", [4, 404, 804])])
-def test_the_three_stream_jobs(job, column, expected):
+def test_the_three_example_stream_jobs_give_the_expected_results(job, column, expected):
     records = "".join(json.dumps({"id": n, "value": n, "timestamp": n * 50}) + "\n"
                       for n in (0, 1, 101, 201))
     lines = output_of(sys.executable, "e_jobs.py", job, stdin=records).splitlines()

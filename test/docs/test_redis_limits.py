@@ -51,7 +51,7 @@ def numbers_in(text):
             for digits, unit in re.findall(r"(\d[\d,]*) ?(KiB|MiB)?", text)}
 
 
-def test_each_row_shows_the_numbers_of_the_code():
+def test_each_documented_limit_matches_the_code():
     page = (ROOT / "docs/guide/redis.md").read_text()
     table = page.split("| resource | limit | when exceeded |\n|---|---|---|\n")[1].split("\n\n")[0]
     rows = [line.strip("| ").split(" | ") for line in table.splitlines()]
@@ -61,7 +61,7 @@ def test_each_row_shows_the_numbers_of_the_code():
         assert {value_of(name) for name in names} <= numbers_in(limit), resource
 
 
-def test_each_limit_of_the_redis_port_has_a_row():
+def test_each_limit_of_the_redis_port_is_documented():
     limits = set(re.findall(r"\b(k(?:Resp|Redis)\w+Max) =", CODE))
     limits |= set(re.findall(r"\b(k\w+Max) =", (ROOT / "src/resp/transaction.cc").read_text()))
     assert not limits - INTERNAL - {name for names in ROWS.values() for name in names}

@@ -38,7 +38,7 @@ def servers_of(place):
     return found
 
 
-def test_it_kills_a_node_and_loses_nothing(place):
+def test_the_tour_kills_a_node_and_loses_nothing(place):
     done = subprocess.run([BINARY, "tour", "--quick"], env=place, capture_output=True, text=True,
                           timeout=WITHIN, check=False)
     assert done.returncode == 0, done
@@ -48,7 +48,7 @@ def test_it_kills_a_node_and_loses_nothing(place):
     assert not servers_of(place)
 
 
-def test_in_a_running_cluster_it_removes_what_it_wrote(place, tmp_path_factory):
+def test_the_tour_removes_its_data_from_an_existing_cluster(place, tmp_path_factory):
     with Cluster(tmp_path_factory.mktemp("tour") / "cluster") as cluster:
         cluster.start()
         nodes = ",".join(f"127.0.0.1:{node.http}" for node in cluster.nodes.values())
@@ -91,7 +91,7 @@ class Terminal:
         return code
 
 
-def test_on_a_terminal_enter_goes_on_and_q_ends_it(place):
+def test_enter_continues_the_tour_and_q_quits_it(place):
     terminal = Terminal(place)
     assert "have a leader" not in terminal.until("$ quorate cluster status")
     terminal.type(b"\n")
@@ -102,7 +102,7 @@ def test_on_a_terminal_enter_goes_on_and_q_ends_it(place):
     assert not servers_of(place)
 
 
-def test_on_a_desktop_the_page_opens_beside_it(place, tmp_path_factory):
+def test_the_tour_opens_the_console_on_a_desktop(place, tmp_path_factory):
     folder = tmp_path_factory.mktemp("browser")
     opened = folder / "opened"
     browser = folder / "xdg-open"

@@ -85,7 +85,7 @@ class Watcher:
 
 # ---- watch --------------------------------------------------------------------------------------
 
-def test_a_watch_tells_each_change_once_in_order_with_what_was_before(shared, http):
+def test_a_watch_delivers_each_change_once_in_order_with_its_previous_value(shared, http):
     watcher = Watcher(shared.nodes[1], prefix="{w1}")
     http.put("/v1/kv/{w1}a", content=b"1")
     http.put("/v1/kv/{w1}a", content=b"\xff2")
@@ -126,7 +126,7 @@ def test_a_watch_goes_on_at_another_node_after_its_cursor(shared, http):
     assert sorted(keys) == sorted(f"w3-{n}" for n in range(20))
 
 
-def test_a_cursor_that_the_history_left_behind_is_compacted(shared, http):
+def test_a_cursor_older_than_the_history_gets_a_compacted_error(shared, http):
     cursor = Watcher(shared.nodes[1], prefix="{w4}").cursor
     for _ in range(20):  # the history keeps at most 16 of these large values
         assert http.put("/v1/kv/{w4}k", content=b"x" * 1_000_000).status_code == 200
@@ -173,7 +173,7 @@ def leading_group(cluster):
 
 # ---- the other verbs ----------------------------------------------------------------------------
 
-def test_a_transaction_is_all_or_the_other(http):
+def test_a_transaction_runs_either_its_then_or_its_else_branch(http):
     body = {"compare": [{"key": "{t}seat", "exists": False}],
             "then": [{"op": "put", "key": "{t}seat", "value": "12A"},
                      {"op": "increment", "key": "{t}sold"}],
@@ -186,7 +186,7 @@ def test_a_transaction_is_all_or_the_other(http):
     assert (answer.status_code, answer.json()["error"]["code"]) == (400, "invalid_argument")
 
 
-def test_conditions_of_one_key_are_refused_where_there_are_many(http):
+def test_single_key_conditions_are_refused_on_multi_key_requests(http):
     tag = {"If-Match": '"999"'}
     one = {"items": [{"key": "{t9}a", "value": "1"}]}
     for verb, body in [("put_many", one), ("delete_many", {"keys": [{"key": "{t9}a"}]}),
@@ -197,7 +197,7 @@ def test_conditions_of_one_key_are_refused_where_there_are_many(http):
     assert http.get("/v1/kv/{t9}a").status_code == 404
 
 
-def test_racing_clients_take_no_token_too_many(shared):
+def test_racing_clients_never_exceed_a_rate_limit(shared):
     allowed = []
 
     def take(node):
@@ -215,7 +215,7 @@ def test_racing_clients_take_no_token_too_many(shared):
     assert (len(allowed), sum(allowed)) == (180, 25)
 
 
-def test_compare_and_swap_lets_one_of_many_through(shared):
+def test_only_one_of_many_concurrent_compare_and_swaps_succeeds(shared):
     won = []
 
     def swap(number):
@@ -229,7 +229,7 @@ def test_compare_and_swap_lets_one_of_many_through(shared):
     assert sorted(won) == [0, 1, 1, 1, 1, 1]
 
 
-def test_the_command_line_has_every_verb(kv):
+def test_the_command_line_supports_every_key_operation(kv):
     assert kv("put", "cl/a", "one").returncode == 0
     assert kv("cas", "cl/a", "two", "--if-value", "one").returncode == 0
     assert kv("cas", "cl/a", "three", "--if-value", "one").returncode == 1
@@ -259,7 +259,7 @@ def test_the_command_line_has_every_verb(kv):
     assert kv("scan", "cl/").stdout == b""
 
 
-def test_the_command_line_goes_by_its_exit_codes(kv, tmp_path):
+def test_the_command_line_reports_outcomes_by_exit_code(kv, tmp_path):
     book = tmp_path / "book.json"
     book.write_text(json.dumps({"compare": [{"key": "{cx}", "exists": False}],
                                 "then": [{"op": "put", "key": "{cx}", "value": "1"}]}))
@@ -271,7 +271,7 @@ def test_the_command_line_goes_by_its_exit_codes(kv, tmp_path):
     assert kv("watch", "--after", "99:1", "--prefix", "cx").returncode == 1
 
 
-def test_more_is_deleted_than_one_step_takes(kv, http):
+def test_a_range_deletion_continues_over_several_steps(kv, http):
     for begin in range(0, 25_000, 5_000):
         items = [{"key": f"{{many}}{n}", "value": ""} for n in range(begin, begin + 5_000)]
         assert http.post("/v1/kv:put_many", json={"items": items}).status_code == 200
@@ -291,7 +291,7 @@ def test_the_api_describes_every_route_of_keys(http):
 
 # ---- keyspaces ----------------------------------------------------------------------------------
 
-def test_a_keyspace_lives_from_create_to_drop(shared, http):
+def test_a_keyspace_can_be_created_used_and_dropped(shared, http):
     made = run(shared, "keyspace", "create", "orders", "--keys-max", "50", "--json")
     assert json.loads(made.stdout)["partitions"] == 1
     watcher = Watcher(shared.nodes[2], keyspace="orders")
@@ -352,7 +352,7 @@ COMPLETIONS = [
 
 
 @pytest.mark.parametrize("words,expected", COMPLETIONS)
-def test_bash_completes(words, expected):
+def test_bash_completion_works(words, expected):
     script = ('source <("$0" completion bash); COMP_WORDS=(quorate "$@"); COMP_CWORD=$#; '
               '_quorate; echo "${COMPREPLY[@]}"')
     done = subprocess.run(["bash", "-c", script, BINARY, *words], capture_output=True, text=True,
@@ -361,7 +361,7 @@ def test_bash_completes(words, expected):
 
 
 @pytest.mark.parametrize("words,expected", COMPLETIONS)
-def test_zsh_completes(words, expected):
+def test_zsh_completion_works(words, expected):
     """Stubs replace zsh's completion functions, and print the candidates."""
     script = ('compdef() { :; }; _files() { :; }; _describe() { print -l -- ${(P)2%%:*}; }; '
               'source <("$0" completion zsh); words=(quorate "$@"); CURRENT=$#words; '
@@ -373,7 +373,7 @@ def test_zsh_completes(words, expected):
     assert offered == expected.split()
 
 
-def test_looking_at_a_node_is_no_read(steady):
+def test_polling_the_metrics_does_not_count_as_a_read(steady):
     """Polls a node, as `quorate top` does every second."""
     def reads(client):
         lines = client.get("/metrics").text.splitlines()

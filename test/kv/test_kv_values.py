@@ -83,7 +83,7 @@ def test_bodies_travel_in_gzip(http):
                     headers={"Content-Encoding": "gzip"}).status_code == 415
 
 
-def test_a_quota_is_told_at_once_and_not_waited_for(shared, http, timed):
+def test_an_exceeded_quota_is_reported_at_once_without_retries(shared, http, timed):
     assert http.post("/v1/keyspaces", json={"name": "full", "keys_max": 1}).status_code == 200
     assert http.put("/v1/kv/a?keyspace=full", content=b"1").status_code == 200
     refused = http.put("/v1/kv/b?keyspace=full", content=b"1")
@@ -94,7 +94,7 @@ def test_a_quota_is_told_at_once_and_not_waited_for(shared, http, timed):
     assert said.returncode == 1 and b"quota_exceeded" in said.stderr, said
 
 
-def test_a_request_that_never_arrives_whole_does_not_cost_the_response_before_it(steady):
+def test_an_incomplete_request_does_not_block_the_previous_response(steady):
     node = steady.running()[0]
     value = b"x" * 8_000_000
     assert node.client(30).insist("PUT", "/v1/kv/long", value).ok

@@ -87,7 +87,7 @@ class Racer(threading.Thread):
     pytest.param(1, 2_500, id="one_leader_killed"),
     pytest.param(0, 3_000, id="calm", marks=pytest.mark.soak),
     pytest.param(3, 12_000, id="leaders_killed", marks=pytest.mark.soak)])
-def test_64_racing_clients_get_what_the_bucket_holds_and_not_one_more(cluster, kills, burst):
+def test_64_racing_clients_get_exactly_the_tokens_in_the_bucket(cluster, kills, burst):
     limit = ("limit-" + uuid.uuid4().hex[:6], burst)
     first = take(cluster.nodes[1].client(30), *limit, uuid.uuid4().hex)
     assert first.ok and first.json()["allowed"], first

@@ -79,7 +79,7 @@ def put_by_command(node, fence, *words):
     return subprocess.run(command, capture_output=True, text=True, timeout=60)
 
 
-def test_every_face_refuses_a_write_whose_lock_went_to_somebody_else(shared):
+def test_every_protocol_refuses_a_write_with_a_stale_fencing_token(shared):
     node = next(iter(shared.nodes.values()))
     with session(shared) as first, session(shared) as second, \
             quorate.Client(nodes_of(shared)) as db:
@@ -138,7 +138,7 @@ def test_a_waiter_at_any_node_is_granted_when_the_holder_releases(shared):
     assert Client(first.http).get("/v1/locks/hand").status == 404
 
 
-def test_a_client_that_hangs_up_waits_no_more(shared):
+def test_an_http_client_that_disconnects_leaves_the_wait_queue(shared):
     first, second, _ = shared.nodes.values()
     assert post(first, "/v1/locks/hung/acquire", {"owner": "a", "lease": "5m"}).ok
     impatient = Client(second.http, 0.5)
@@ -149,7 +149,7 @@ def test_a_client_that_hangs_up_waits_no_more(shared):
     post(first, "/v1/locks/hung/release", {"owner": "a"})
 
 
-def test_who_asks_again_at_another_node_takes_the_wait_over(shared):
+def test_a_request_repeated_at_another_node_takes_over_the_wait(shared):
     first, second, third = shared.nodes.values()
     assert post(first, "/v1/locks/again/acquire", {"owner": "a", "lease": "5m"}).ok
     answers = {}
@@ -170,7 +170,7 @@ def test_who_asks_again_at_another_node_takes_the_wait_over(shared):
     assert post(first, "/v1/locks/again/release", {"owner": "b"}).json()["left"] == 0
 
 
-def test_the_calls_of_older_services(shared):
+def test_the_legacy_routes_still_work(shared):
     first, second, _ = shared.nodes.values()
     for client in ("c1", "c2"):
         body = {"resource": "r", "client_id": client, "mode": "shared", "timeout": 5,
@@ -249,7 +249,7 @@ def test_deadlocks_made_on_purpose_are_all_found_and_no_others(shared):
 
 # ---- Redis clients ------------------------------------------------------------------------------
 
-def test_lock_commands(shared):
+def test_locks_work_over_the_redis_protocol(shared):
     node, other, _ = shared.nodes.values()
     a = redis.Redis(port=node.resp, decode_responses=True, socket_timeout=30)
     b = redis.Redis(port=other.resp, decode_responses=True, socket_timeout=30)
@@ -276,7 +276,7 @@ def test_lock_commands(shared):
     assert "lock.acquire" in str(docs)
 
 
-def test_a_peer_that_hangs_up_waits_no_more(shared):
+def test_a_redis_client_that_disconnects_leaves_the_wait_queue(shared):
     node = shared.nodes[1]
     a = redis.Redis(port=node.resp, decode_responses=True, socket_timeout=30)
     a.execute_command("LOCK.ACQUIRE", "left", "EXCLUSIVE", "a", "LEASE", 300_000)
@@ -319,7 +319,7 @@ def test_the_lock_of_redis_py_works_unchanged(shared):
 
 # ---- Python -------------------------------------------------------------------------------------
 
-def test_python_locks(shared):
+def test_the_python_client_acquires_and_releases_locks(shared):
     with session(shared) as a, session(shared) as b:
         with a.acquire("py/x") as held:
             assert held.token > 0 and not held.lost
@@ -351,7 +351,7 @@ def test_python_locks(shared):
             b.acquire("py/d", shared=True, wait=0).release()
 
 
-def test_who_lost_a_lock_to_a_break_is_told_and_keeps_the_rest(shared):
+def test_the_owner_of_a_force_released_lock_is_notified_and_keeps_its_other_locks(shared):
     told = threading.Event()
     with session(shared, lease=6, on_lost=told.set) as a:
         broken, kept = a.acquire_many(["py/b1", "py/b2"]), a.acquire("py/b3")
@@ -366,7 +366,7 @@ def test_who_lost_a_lock_to_a_break_is_told_and_keeps_the_rest(shared):
             a.info("py/b1")
 
 
-def test_a_lock_that_was_broken_and_taken_anew_is_not_given_back_by_its_old_hold(shared):
+def test_a_stale_handle_does_not_release_a_lock_that_was_acquired_again(shared):
     with session(shared, lease=60) as a, session(shared) as b:
         old = a.acquire("py/anew")
         b.break_lock("py/anew")
@@ -377,7 +377,7 @@ def test_a_lock_that_was_broken_and_taken_anew_is_not_given_back_by_its_old_hold
                 b.acquire("py/anew", wait=0)
 
 
-def test_who_joined_does_not_give_back_what_was_taken_anew_after_a_break(shared):
+def test_a_joined_session_does_not_release_a_lock_reacquired_after_a_forced_release(shared):
     told = threading.Event()
     with session(shared, owner="py/both", lease=60) as a, session(shared) as other:
         with session(shared, owner="py/both", lease=6, join=True, on_lost=told.set) as b:
@@ -390,7 +390,7 @@ def test_who_joined_does_not_give_back_what_was_taken_anew_after_a_break(shared)
             other.acquire("py/joined", wait=0)
 
 
-def test_of_several_locks_those_that_are_left_are_given_back(shared):
+def test_releasing_several_locks_releases_those_that_are_still_held(shared):
     with session(shared, lease=60) as a, session(shared) as b:
         several = a.acquire_many(["py/s1", "py/s2"])
         b.break_lock("py/s1")
@@ -399,7 +399,7 @@ def test_of_several_locks_those_that_are_left_are_given_back(shared):
         b.acquire("py/s2", wait=0).release()
 
 
-def test_on_lost_that_fails_costs_no_other_lock(shared):
+def test_a_failing_on_lost_callback_does_not_affect_other_locks(shared):
     told = threading.Event()
 
     def fail():
@@ -417,7 +417,7 @@ def test_on_lost_that_fails_costs_no_other_lock(shared):
         kept.check()
 
 
-def test_what_is_entered_with_others_keeps_its_own_token(shared):
+def test_a_lock_keeps_its_token_when_it_is_reentered_together_with_other_locks(shared):
     with session(shared) as a, a.acquire("py/own1") as outer, a.acquire("py/own2") as other:
         assert other.token > outer.token
         with a.acquire_many(["py/own1", "py/own2", "py/own3"]) as several:
@@ -425,7 +425,7 @@ def test_what_is_entered_with_others_keeps_its_own_token(shared):
         assert not outer.lost and not other.lost
 
 
-def test_what_others_hold_is_seen_and_can_be_taken_away(shared):
+def test_locks_of_other_owners_can_be_inspected_and_force_released(shared):
     with session(shared) as a, session(shared) as b:
         b.acquire_many(["see/x"], shared=[b"see/\xff"])
         listed = list(a.locks("see/"))
@@ -455,14 +455,14 @@ def test_permits_that_were_taken_twice_are_not_lost_with_another_lock(shared):
             a.info("py/pool")
 
 
-def test_what_is_held_has_the_token_of_its_upgrade(shared):
+def test_an_upgrade_updates_the_token_of_the_held_lock(shared):
     with session(shared) as a, a.acquire("py/up", shared=True) as held:
         before = held.token
         token = a.upgrade("py/up")
         assert token > before and held.token == token and held.fence == ("py/up", token, 0)
 
 
-def test_a_name_that_somebody_goes_by_is_not_taken_twice_but_on_purpose(shared):
+def test_an_owner_name_that_is_in_use_is_refused_unless_the_session_joins_it(shared):
     with session(shared, owner="py/worker", lease=30) as a, a.acquire("py/mine") as held:
         with pytest.raises(quorate.AlreadyExists, match="uses the name"):
             session(shared, owner="py/worker")
@@ -489,7 +489,7 @@ with quorate.LockSession(sys.argv[2], lease=600) as session, session.acquire("py
 """
 
 
-def test_who_slept_through_its_lease_has_lost_its_locks(shared, tmp_path):
+def test_a_client_suspended_for_longer_than_its_lease_loses_its_locks(shared, tmp_path):
     asleep = types.SimpleNamespace(directory=tmp_path, environment=dict(os.environ))
     machine = Machine(asleep, build(tmp_path))
     sleeper = subprocess.Popen([sys.executable, "-c", SLEEPER, PACKAGE, nodes_of(shared)[0]],
@@ -500,7 +500,7 @@ def test_who_slept_through_its_lease_has_lost_its_locks(shared, tmp_path):
     assert sleeper.communicate("\n", timeout=60)[0] == "True\n"
 
 
-def test_python_recipes(shared):
+def test_the_python_lock_recipes_work(shared):
     with session(shared) as a, session(shared) as b:
         slots = [quorate.Semaphore(s, "py/slots", 3) for s in (a, b)]
         with slots[0].acquire(2):
@@ -545,7 +545,7 @@ def test_python_recipes(shared):
 
 # ---- rights -------------------------------------------------------------------------------------
 
-def test_rights_over_names(directory, tmp_path):
+def test_permissions_are_checked_per_lock_name(directory, tmp_path):
     token_file = tmp_path / "root.token"
     token_file.write_text("r" * 48 + "\n")
     token_file.chmod(0o600)

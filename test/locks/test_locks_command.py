@@ -85,7 +85,7 @@ def test_a_wait_may_last_longer_than_the_limit_of_a_request(shared):
         assert time.monotonic() - begun >= 6
 
 
-def test_who_does_not_get_the_lock_does_not_run(shared):
+def test_a_command_does_not_run_without_its_lock(shared):
     taken = quorate_lock(shared, "acquire", "cli/busy", "--owner", "me", "--lease", "5m")
     assert taken.returncode == 0, taken
     refused = quorate_lock(shared, "cli/busy", "--try", "--", "echo", "ran")
@@ -118,7 +118,7 @@ def test_signals_reach_the_command(shared):
     assert quorate_lock(shared, "info", "cli/signal").returncode == 1, "it was given back"
 
 
-def test_who_is_told_to_end_while_it_waits_gives_up_its_place(shared):
+def test_a_waiter_that_is_terminated_leaves_the_queue(shared):
     with quorate.LockSession(nodes_of(shared), lease=60) as session, session.acquire("cli/full"):
         waiter = subprocess.Popen(command_of(shared, "cli/full", "--lease", "1h", "--", "true"))
         wait_for_waiter(shared, "cli/full")
@@ -163,7 +163,7 @@ def test_a_machine_that_slept_through_its_lease_has_lost_the_lock(shared, tmp_pa
         guard.kill()
 
 
-def test_a_command_under_a_lock_enters_it_again_by_its_owner(shared):
+def test_a_nested_command_reenters_the_lock_as_the_same_owner(shared):
     """The inner command releases only its own hold, and leaves the outer lease unchanged."""
     inner = f"{BINARY} lock nest --node {','.join(nodes_of(shared))}"
     mine = '--owner "$QUORATE_LOCK_OWNER"'
@@ -179,7 +179,7 @@ def test_a_command_under_a_lock_enters_it_again_by_its_owner(shared):
 
 
 @pytest.mark.parametrize("flags", [[], ["--owner", "cli-broken"]], ids=["its own", "named"])
-def test_who_lost_the_lock_to_a_break_is_told_at_the_end(shared, flags):
+def test_a_forced_release_is_reported_when_the_command_ends(shared, flags):
     name = f"cli/broken/{len(flags)}"
     breaks = " ".join(command_of(shared, "break", name))
     done = quorate_lock(shared, name, *flags, "--", "sh", "-c", f"{breaks}; exit 7")
@@ -188,7 +188,7 @@ def test_who_lost_the_lock_to_a_break_is_told_at_the_end(shared, flags):
     assert quorate_lock(shared, name, *flags, "--", "true").stderr == ""
 
 
-def test_a_command_is_told_to_end_when_its_lock_is_broken(shared):
+def test_a_command_is_terminated_when_its_lock_is_force_released(shared):
     """The outer command keeps running, because its own lock was not broken."""
     name = "cli/breaks"
     breaks = " ".join(command_of(shared, "break", name))
@@ -214,7 +214,7 @@ def test_a_command_runs_under_several_locks_or_not_at_all(shared):
     assert forgotten.returncode == 2 and "no command" in forgotten.stderr, forgotten
 
 
-def test_several_locks_of_which_the_owner_has_one_give_that_ones_own_token(shared):
+def test_a_nested_command_with_more_locks_keeps_the_outer_token(shared):
     """With a larger token, the inner command would fence off the outer one."""
     inner = " ".join(command_of(shared, "cli/own/a", "cli/own/b", "--owner",
                                 '"$QUORATE_LOCK_OWNER"'))
@@ -243,7 +243,7 @@ def test_a_lock_is_upgraded_and_downgraded_by_hand(shared):
     assert quorate_lock(shared, "release", "cli/up", "ada").returncode == 0
 
 
-def test_a_command_gives_back_nothing_else_of_an_owner_that_was_named(shared):
+def test_a_command_does_not_release_other_locks_of_its_owner(shared):
     assert quorate_lock(shared, "acquire", "by/hand", "--owner", "ci", "--lease",
                         "5m").returncode == 0
     for words in ([], ["--permits", "2/4"]):
@@ -255,13 +255,13 @@ def test_a_command_gives_back_nothing_else_of_an_owner_that_was_named(shared):
     assert quorate_lock(shared, "release", "by/hand", "ci").returncode == 0
 
 
-def test_who_would_wait_for_itself_is_told(shared):
+def test_a_command_that_would_wait_for_its_own_lock_gets_an_error(shared):
     inner = f"{BINARY} lock self --wait 200ms --node {','.join(nodes_of(shared))} -- true"
     outer = quorate_lock(shared, "self", "--", "sh", "-c", inner)
     assert outer.returncode == 1 and '--owner "$QUORATE_LOCK_OWNER"' in outer.stderr, outer
 
 
-def test_a_lock_that_is_called_as_a_command_is_needs_a_word_more(shared):
+def test_a_lock_named_like_a_subcommand_needs_an_explicit_run(shared):
     refused = quorate_lock(shared, "ls", "--", "echo", "ran")
     assert refused.returncode == 2 and "quorate lock run ls -- COMMAND" in refused.stderr, refused
     assert quorate_lock(shared, "run", "ls", "--", "echo", "ran").stdout == "ran\n"

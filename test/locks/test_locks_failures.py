@@ -144,7 +144,7 @@ with quorate.Client(sys.argv[2]) as client:
 """
 
 
-def test_a_client_that_stands_still_loses_its_lock_only_after_its_lease(cluster, tmp_path):
+def test_a_paused_client_loses_its_lock_only_after_its_lease(cluster, tmp_path):
     script = tmp_path / "writer.py"
     script.write_text(WRITER)
     nodes, awake = ",".join(nodes_of(cluster)), tmp_path / "awake"
@@ -206,7 +206,7 @@ with quorate.LockSession(sys.argv[2], lease=2, timeout=60) as session:
 """
 
 
-def test_a_write_of_a_holder_that_slept_is_refused(cluster, tmp_path):
+def test_a_write_of_a_holder_paused_beyond_its_lease_is_refused(cluster, tmp_path):
     script, awake = tmp_path / "sleeper.py", tmp_path / "awake"
     script.write_text(SLEEPER)
     nodes = ",".join(nodes_of(cluster))
@@ -242,7 +242,7 @@ def holder_of(node, name):
 
 
 @pytest.mark.parametrize("kind", ["command line", "python"])
-def test_who_waits_at_a_node_that_stands_still_hears_of_the_grant(cluster, kind):
+def test_a_client_that_waits_at_a_paused_node_still_gets_its_grant(cluster, kind):
     """Other nodes renew the owner's lease, so a missed grant would block the lock forever."""
     still = cluster.followers(1)[0]
     nodes = waiter_of(cluster, still)
@@ -276,7 +276,7 @@ def test_who_waits_at_a_node_that_stands_still_hears_of_the_grant(cluster, kind)
             waiter.join(60)
 
 
-def test_a_wait_outlives_one_node_after_the_other(cluster):
+def test_a_wait_survives_the_failure_of_one_node_after_another(cluster):
     """`timeout` limits a single call. The wait and the lease continue across calls."""
     timeout, got = 4.0, []
     first, second = cluster.followers(1)
@@ -328,7 +328,7 @@ def take_turns(kind, node, proxy):
 
 
 @pytest.mark.parametrize("kind", ["command line", "python", "cpp"])
-def test_waits_that_last_longer_than_their_keys_are_granted_once(cluster, kind):
+def test_a_wait_that_outlasts_its_idempotency_key_is_granted_once(cluster, kind):
     """A lock granted twice would never be fully released, and the others would starve."""
     node = cluster.nodes[1]
     # The C++ example holds the lock so briefly that on a fast machine no client would wait.
@@ -344,7 +344,7 @@ class Interrupted(Exception):
     pass
 
 
-def test_who_is_interrupted_while_it_waits_is_granted_nothing(cluster):
+def test_an_interrupted_waiter_is_not_granted_the_lock(cluster):
     def interrupt(*_):
         raise Interrupted
 
@@ -365,7 +365,7 @@ def test_who_is_interrupted_while_it_waits_is_granted_nothing(cluster):
         signal.signal(signal.SIGALRM, before)
 
 
-def test_a_release_that_nobody_answers_is_made_good_while_the_session_lives(cluster):
+def test_an_unanswered_release_is_retried_while_the_session_lives(cluster):
     with quorate.LockSession(nodes_of(cluster), lease=30, timeout=1) as session:
         held = session.acquire("owed", wait=30)
         for node in cluster.nodes.values():
@@ -388,7 +388,7 @@ done
 """
 
 
-def test_when_the_cluster_is_gone_for_longer_than_the_lease_nothing_of_the_command_goes_on(
+def test_a_command_is_killed_if_the_cluster_is_down_for_longer_than_the_lease(
         cluster, tmp_path):
     beat, script = tmp_path / "beat", tmp_path / "job.sh"
     worker = tmp_path / "worker.sh"
@@ -413,7 +413,7 @@ def test_when_the_cluster_is_gone_for_longer_than_the_lease_nothing_of_the_comma
     assert process.returncode == 5 and "the lock was lost" in errors, (process.returncode, errors)
 
 
-def test_who_waits_does_not_run_once_its_lease_is_over(cluster):
+def test_a_waiting_command_does_not_run_after_its_lease_has_expired(cluster):
     with quorate.LockSession(nodes_of(cluster), lease=60, timeout=30) as holder:
         holder.acquire("gone")
         process = subprocess.Popen([BINARY, "lock", "gone", "--lease", "2s", "--timeout", "1",

@@ -49,7 +49,7 @@ def test_a_wait_goes_on_when_its_node_stops(cluster, verb):
         assert code == 0 and "token" in said, said
 
 
-def test_what_is_never_granted_is_refused_at_once_though_a_node_is_gone(cluster):
+def test_an_impossible_request_is_refused_at_once_although_a_node_is_down(cluster):
     nodes = [f"127.0.0.1:{free_port()}", *nodes_of(cluster)]
     with quorate.LockSession(nodes[1:], lease=60) as holder:
         holder.acquire_permits("pool", limit=5)
@@ -96,7 +96,7 @@ def test_a_command_that_is_ended_during_its_grant_holds_nothing(cluster):
         assert outer.info("kept")["holders"]
 
 
-def test_permits_are_given_back_once_though_the_keys_of_releases_are_forgotten(cluster):
+def test_permits_are_released_once_even_if_idempotency_keys_expire(cluster):
     with ForgetfulProxy(cluster.nodes[1]) as proxy, \
             quorate.LockSession(proxy.address, lease=60) as session:
         permits = [session.acquire_permits("pool", limit=9) for _ in range(9)]

@@ -43,7 +43,7 @@ def test_a_stock_redis_client_sends_and_consumes(shared):
                 client.execute_command("QUEUE.ACK", "by/redis", receipts[0])
 
 
-def test_a_command_waits_for_a_message_as_long_as_it_says(shared):
+def test_a_blocking_consume_waits_for_its_whole_timeout(shared):
     begun = time.monotonic()
     done = subprocess.run([BINARY, "queue", "consume", "by/patience", "--wait", "6s",
                            "--timeout", "5s", "--node", ",".join(nodes_of(shared))],
@@ -52,7 +52,7 @@ def test_a_command_waits_for_a_message_as_long_as_it_says(shared):
     assert time.monotonic() - begun >= 6
 
 
-def test_the_python_client_knows_every_verb(shared):
+def test_the_python_client_supports_every_queue_operation(shared):
     with queue_of(shared, "by/python") as jobs:
         with pytest.raises(quorate.NotFound):
             jobs.stats()
@@ -94,7 +94,7 @@ def test_the_python_client_splits_a_queue_and_sees_its_partitions(shared):
         assert sorted(map(int, taken)) == list(range(20))
 
 
-def test_who_waits_at_any_node_hears_of_a_message_at_once(shared, timed):
+def test_a_consumer_waiting_at_any_node_gets_a_message_at_once(shared, timed):
     for number, node in enumerate(shared.nodes.values()):
         got = []
 
@@ -277,7 +277,7 @@ def test_a_cluster_that_is_killed_whole_keeps_its_messages(cluster):
         assert queue.stats()["in_flight"] == 494
 
 
-def test_a_long_queue_lies_in_files_and_survives_a_kill(tmp_path):
+def test_a_long_queue_spills_to_disk_and_survives_a_kill(tmp_path):
     total, filler = 9_000, "x" * 10_000  # enough to spill to disk
     with Cluster(tmp_path / "cluster", count=1) as cluster:
         node = cluster.start().running()[0]
@@ -325,7 +325,7 @@ with quorate.LockSession(sys.argv[2], lease=2, timeout=60) as session:
 """
 
 
-def test_an_acknowledgement_of_a_holder_that_slept_is_refused(cluster, tmp_path):
+def test_an_acknowledgement_with_a_stale_fencing_token_is_refused(cluster, tmp_path):
     """The receipt is still valid. The acknowledgement fails because the lock was lost."""
     script, awake = tmp_path / "sleeper.py", tmp_path / "awake"
     script.write_text(SLEEPER)
@@ -352,7 +352,7 @@ def test_an_acknowledgement_of_a_holder_that_slept_is_refused(cluster, tmp_path)
         assert queue.stats()["in_flight"] == 1, "the first is still there, and comes again"
 
 
-def test_the_older_calls_and_errors_over_http(shared):
+def test_legacy_routes_and_error_responses_work_over_http(shared):
     client = shared.running()[0].client(30)
     assert client.call("POST", "/queue/produce/old", "x").ok
     assert client.get("/queue/consume/old").json()["message"]["body"] == "x"

@@ -63,7 +63,7 @@ def test_flask_caching_clears_its_prefix(port):
         assert cache.clear() and cache.get_many("a", "b") == [None, None]
 
 
-def test_aiocache_and_dogpile_get_many(port):
+def test_aiocache_and_dogpile_can_get_many_keys_at_once(port):
     async def go():
         async with aiocache.RedisCache(endpoint="127.0.0.1", port=port) as cache:
             await cache.multi_set([("a", "1"), ("b", "2")])

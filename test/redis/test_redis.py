@@ -49,7 +49,7 @@ def cli(node, *words, stdin=None):
     return done.stdout
 
 
-def test_redis_cli(node, shared):
+def test_redis_cli_works_unchanged(node, shared):
     assert cli(node, "set", "k", "v", "EX", "100") == "OK\n"
     assert cli(shared.nodes[2], "get", "k") == "v\n"
     assert cli(node, "-3", "--json", "mget", "k", "k") == '["v","v"]\n'
@@ -71,7 +71,7 @@ def test_redis_cli_takes_a_mass_of_commands_by_pipe(node):
     assert cli(node, "dbsize") == "5000\n"
 
 
-def test_a_pipeline_through_any_node_does_what_it_says(shared):
+def test_a_pipeline_gives_correct_replies_through_any_node(shared):
     for number, node in shared.nodes.items():
         client = redis.Redis(port=node.resp, decode_responses=True, socket_timeout=30)
         pipe = client.pipeline(transaction=False)
@@ -112,7 +112,7 @@ def test_connections_that_close_during_their_exec_harm_nobody(node):
                                   ["-t", "set,get,mset", "-3"],
                                   ["-t", "set,get,mset", "-r", "1000", "--cluster"]],
                          ids=["plain", "pipeline", "resp3", "cluster"])
-def test_redis_benchmark(node, more):
+def test_redis_benchmark_works_unchanged(node, more):
     done = subprocess.run(
         ["redis-benchmark", "-p", str(node.resp), "-n", "2000", "-c", "20", "-q", *more],
         text=True, capture_output=True, timeout=60, check=False)
@@ -128,7 +128,7 @@ def client(node, request):
         yield made
 
 
-def test_redis_py_strings(client):
+def test_redis_py_string_commands_work(client):
     assert client.set("k", "v") is True and client.get("k") == "v"
     assert client.set("k", "w", nx=True) is None
     assert client.set("k", "w", xx=True, get=True, keepttl=True) == "v"
@@ -143,7 +143,7 @@ def test_redis_py_strings(client):
         client.mget([f"spread:{n}" for n in range(20)])
 
 
-def test_redis_py_keys_and_ends(client):
+def test_redis_py_key_and_expiry_commands_work(client):
     begun = time.monotonic()
     client.set("k", "v", px=60_000)
     ttl = client.ttl("k")   # rounded
@@ -160,7 +160,7 @@ def test_redis_py_keys_and_ends(client):
     assert client.delete("k") == 1 and client.flushall() and client.dbsize() == 0
 
 
-def test_redis_py_pipelines_and_transactions(client):
+def test_redis_py_pipelines_and_transactions_work(client):
     pipe = client.pipeline(transaction=False)
     for number in range(200):
         pipe.set(f"p:{number}", number).get(f"p:{number}")
@@ -183,7 +183,7 @@ def test_redis_py_pipelines_and_transactions(client):
     assert client.transaction(lambda p: p.multi() or p.incr("{t}a"), "{t}a") == [8]
 
 
-def test_redis_py_server_and_connection(client, node):
+def test_redis_py_server_and_connection_commands_work(client, node):
     assert client.ping() and client.echo("hi") == "hi"
     assert client.info("server")["redis_version"] and client.info()["cluster_enabled"] == 1
     assert client.client_setname("me") and client.client_getname() == "me"
@@ -202,7 +202,7 @@ def test_redis_py_server_and_connection(client, node):
     assert client.ping()
 
 
-def test_redis_py_cluster(node, shared):
+def test_the_redis_py_cluster_client_works(node, shared):
     with clustered(shared) as client:
         keys = [f"key:{n}" for n in range(200)]
         for key in keys:
@@ -228,7 +228,7 @@ def forwarded(cluster):
                if line.startswith(name))
 
 
-def test_the_slot_map_names_who_serves(tmp_path):
+def test_the_slot_map_names_the_serving_nodes(tmp_path):
     """Checks the ends of every slot range too, because 12 groups divide the slots unevenly."""
     with Cluster(tmp_path / "uneven", settings={**STEADY, "cluster.groups": 12,
                                                 "cluster.partitions": 12}) as cluster:

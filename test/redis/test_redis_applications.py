@@ -115,7 +115,7 @@ def test_a_url_selects_a_keyspace_with_sixteen_databases(shared, log_in):
     assert "keys=" not in log_in("root").ask("info keyspace")
 
 
-def test_a_token_and_the_old_password_enter_their_homes(shared, log_in):
+def test_a_token_or_a_legacy_password_selects_its_own_keyspace(shared, log_in):
     token = quorate(shared, "token", "create", "t", "--grant", "reader", "--keyspace", "jobs")
     log_in("jobs", "set k jobs")
     log_in("shop", "set k shop")
@@ -129,7 +129,7 @@ def test_a_token_and_the_old_password_enter_their_homes(shared, log_in):
     assert link.ask("get k") == "jobs"
 
 
-def test_a_cache_evicts_from_its_databases_and_never_a_job(shared, log_in):
+def test_a_cache_keyspace_evicts_its_own_keys_and_never_those_of_another(shared, log_in):
     jobs, cache = log_in("jobs"), log_in("cache")
     jobs.ask("mset " + " ".join(f"job{number} 1" for number in range(500)))
     for db in (0, 7):
@@ -216,7 +216,7 @@ def test_messages_notifications_invalidations_and_pops_stay_in_their_keyspace(lo
 
 # ---- the declaration file ------------------------------------------------------------------------
 
-def test_the_declarations_of_the_guide_need_no_commands_and_follow_the_file(tmp_path):
+def test_declared_keyspaces_and_users_follow_the_configuration_file(tmp_path):
     page = (ROOT / "docs/guide/redis-applications.md").read_text()
     text = re.search(r"```toml\n(.*?)```", page, re.DOTALL)[1]
     text = text.replace("/etc/quorate/jobs.password", private(tmp_path / "jobs", "first one\n"))
@@ -325,7 +325,7 @@ def test_a_monitor_sees_its_keyspace_and_no_password(shared, log_in):
     brief.read_to_the_end()
 
 
-def test_a_pause_holds_the_writers_of_all_nodes(log_in):
+def test_client_pause_blocks_the_writers_of_all_nodes(log_in):
     root, writer, reader = log_in("root"), log_in("jobs", node=2), log_in("jobs", node=3)
     assert log_in("shop").ask("client pause 1").startswith("-NOPERM")
     assert root.ask("client pause 600000 write") == "OK"
@@ -483,7 +483,7 @@ def test_slow_scripts_of_a_pipeline_do_not_share_their_time_limit(log_in):
     assert link.read() != link.read()
 
 
-def test_info_has_what_the_dashboard_and_the_alerts_of_redis_exporter_read(shared, log_in):
+def test_info_has_the_fields_that_redis_exporter_dashboards_and_alerts_use(shared, log_in):
     client = redis.Redis(port=shared.nodes[1].resp, password=TOKEN, protocol=2)
     before = client.info()
     assert not {"uptime_in_seconds", "connected_clients", "maxclients", "used_memory", "maxmemory",

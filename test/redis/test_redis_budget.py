@@ -202,7 +202,7 @@ def test_all_replicas_refuse_alike_and_again_after_a_restart(three):
 @pytest.mark.parametrize("words, reply", [
     ("ZUNIONSTORE d 2 z z", MILLION), ("ZINTERSTORE d 2 z z", MILLION), ("COPY z d", 1),
     ("SORT z ALPHA STORE d", MILLION), ("ZREMRANGEBYRANK z 1 -1", MILLION - 1)])
-def test_a_command_on_a_million_elements_fits(single, words, reply):
+def test_a_command_on_a_million_elements_fits_into_the_budget(single, words, reply):
     node = single.running()[0]
     client = client_of(node)
     fill(client, ["ZADD", "z"], lambda n: (scattered(n), f"{n:067}"), MILLION)

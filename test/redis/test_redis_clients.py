@@ -97,7 +97,7 @@ def shared(tmp_path_factory):
 @pytest.mark.soak
 @pytest.mark.parametrize("kind", ["plain", "cluster"])
 @pytest.mark.parametrize("client", CLIENTS)
-def test_it_runs_unchanged(client, kind, shared):
+def test_each_stock_client_runs_unchanged(client, kind, shared):
     command, _ = client()
     ports = [str(node.resp) for node in shared.nodes.values()]
     flushed = subprocess.run(["redis-cli", "-p", ports[0], "flushall"], capture_output=True,
@@ -110,7 +110,7 @@ def test_it_runs_unchanged(client, kind, shared):
 
 @pytest.mark.soak
 @pytest.mark.parametrize("client", CLIENTS)
-def test_it_counts_right_while_a_leader_is_killed(client, cluster):
+def test_each_stock_client_counts_correctly_while_a_leader_is_killed(client, cluster):
     command, key = client()
     survivor = cluster.nodes[1]
     ports = [str(node.resp) for node in cluster.nodes.values()]

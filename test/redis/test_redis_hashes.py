@@ -88,7 +88,7 @@ def test_every_command_answers_as_redis_does(pair):
          "TYPE h", ["HSET", "h", "", "", b"\x00\xff", b"\r\n"], "HGETALL h")
 
 
-def test_odd_words_to_other_commands_are_told_alike(pair):
+def test_unusual_arguments_get_the_same_replies_as_in_redis(pair):
     same(pair,
          "SET k v", "SET k", "SET k v EX abc", "SET k v EX 0", "SET k v EX 10 PX 10",
          "SET k v KEEPTTL EX 10", "SET k v NX XX", "SET k v BAD", "SET k v EX 9223372036854775807",
@@ -111,7 +111,7 @@ def test_odd_words_to_other_commands_are_told_alike(pair):
          "CLIENT KILL ID x", "SELECT x", "PING a b", "FLUSHALL BAD")
 
 
-def test_numbers_in_fields(pair):
+def test_numeric_fields_behave_as_in_redis(pair):
     same(pair,
          "HINCRBY n f 5", "HINCRBY n f -7", "HINCRBY n f x", "HINCRBY n f 1.5",
          "HINCRBY n f 9223372036854775808", "HSET n g 9223372036854775807 t text e",
@@ -120,7 +120,7 @@ def test_numbers_in_fields(pair):
          "HINCRBYFLOAT n t 1", "HINCRBYFLOAT n d x", "HINCRBYFLOAT n f 1", "HGETALL n")
 
 
-def test_other_kinds_are_refused_and_left_alone(pair):
+def test_keys_of_another_type_are_refused_and_left_unchanged(pair):
     same(pair,
          "SET s text", "HSET s a 1", "HSETNX s a 1", "HGET s a", "HMGET s a", "HGETALL s",
          "HKEYS s", "HVALS s", "HLEN s", "HEXISTS s a", "HSTRLEN s a", "HDEL s a", "HINCRBY s a 1",
@@ -132,7 +132,7 @@ def test_other_kinds_are_refused_and_left_alone(pair):
     assert WRONG in said(pair[0], ["HGET", "h", "a"])
 
 
-def test_a_hash_is_a_key_as_any_other(pair):
+def test_generic_key_commands_work_on_a_hash(pair):
     same(pair,
          "HSET {t}h a 1 b 2", "TYPE {t}h", "EXPIRE {t}h 100", "TTL {t}h", "HSET {t}h c 3",
          "TTL {t}h", "PERSIST {t}h", "TTL {t}h", "COPY {t}h {t}i", "RENAME {t}h {t}j",
@@ -148,7 +148,7 @@ def test_a_hash_is_a_key_as_any_other(pair):
     assert ours.hgetall("h") == {} and ours.exists("h") == 0
 
 
-def test_in_transactions(pair):
+def test_hash_commands_work_in_transactions(pair):
     for client in pair:
         with client.pipeline(transaction=True) as pipe:
             pipe.watch("t")
@@ -169,7 +169,7 @@ def test_in_transactions(pair):
 
 @pytest.mark.parametrize("change, stands", (
     (["EXPIRE", "k", 100], False), (["PERSIST", "k"], True), (["GETEX", "k", "EX", 9], False)))
-def test_a_watched_key_that_ends_at_another_time_has_changed(pair, change, stands):
+def test_a_new_expiry_time_counts_as_a_change_of_a_watched_key(pair, change, stands):
     for client in pair:
         client.set("k", 1)
         with client.pipeline(transaction=True) as pipe:
@@ -189,7 +189,7 @@ def test_several_keys_are_set_together_inside_a_transaction(pair):
             assert pipe.execute() == [True, False, [b"1", b"2", None], True]
 
 
-def test_many_changes_by_chance_leave_the_same_hashes(pair):
+def test_random_changes_leave_the_same_hashes_as_in_redis(pair):
     chance = random.Random(5)
     for _ in range(400):
         key, field = f"h{chance.randrange(4)}", f"f{chance.randrange(12)}"
@@ -199,7 +199,7 @@ def test_many_changes_by_chance_leave_the_same_hashes(pair):
             ["HSETNX", key, field, "7"], ["HGETALL", key], ["HLEN", key]]))
 
 
-def test_chosen_fields_are_fields(pair):
+def test_hrandfield_and_hscan_return_existing_fields(pair):
     ours = pair[0]
     fields = {f"f{n}".encode(): str(n).encode() for n in range(50)}
     ours.hset("h", mapping=fields)

@@ -84,7 +84,7 @@ def test_several_partitions_or_the_setting_make_a_redis_cluster(directory, tmp_p
         assert identity(ours.start().nodes[1].resp) == identity(theirs.resp)
 
 
-def test_the_sentinel_port_is_a_sentinel(shared, tmp_path):
+def test_the_sentinel_port_identifies_itself_as_a_sentinel(shared, tmp_path):
     with real(tmp_path, []) as master:
         lines = [f"sentinel monitor {name} 127.0.0.1 {master.resp} 1" for name in NAMES]
         with real(tmp_path, lines, "--sentinel") as theirs:
@@ -119,7 +119,7 @@ def test_each_page_of_a_scan_may_come_from_another_node(shared):
     assert links[0].ask("scan 12345") == "-ERR invalid cursor"
 
 
-def test_a_transaction_has_the_size_that_the_guide_names(shared):
+def test_the_size_limit_of_a_transaction_matches_the_guide(shared):
     client = redis.Redis(port=shared.nodes[2].resp, db=8, socket_timeout=60)
     keys = [f"file{number}" for number in range(10_000)]
     with client.pipeline() as pipe:

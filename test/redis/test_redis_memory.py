@@ -64,7 +64,7 @@ def test_a_full_node_makes_the_others_refuse_writes_too(directory):
         cluster.wait(lambda: "" if reply_to(client, "SET", "a", "b") == b"OK" else "still refused")
 
 
-def test_the_limit_of_any_node_evicts_a_cache_for_itself_and_for_other_keyspaces(directory):
+def test_memory_pressure_on_any_node_evicts_cache_keys_for_all_keyspaces(directory):
     with Cluster(directory, settings=ONE_PARTITION) as cluster:
         small = shrink_a_follower(cluster)
         client = redis.Redis(port=small.resp, socket_timeout=60)

@@ -106,7 +106,7 @@ def test_messages_reach_the_subscribers_of_all_nodes(shared):
     assert plain.ask("subscribe " + "x" * 5000).startswith("-TOOLARGE")
 
 
-def test_a_subscriber_gets_exactly_the_messages_that_have_counted_it(shared):
+def test_a_subscriber_gets_exactly_the_messages_whose_publish_counted_it(shared):
     counted, stop = [], threading.Event()
 
     def publish():
@@ -141,7 +141,7 @@ def test_a_subscriber_gets_exactly_the_messages_that_have_counted_it(shared):
     (["set {w}lock 1", "pexpireat {w}lock 1"], True),
     (["set {w}other 1", "del {w}other {w}lock"], False),
     (["select 1", "set {w}lock 1", "del {w}lock"], False)])
-def test_watch_notices_a_key_that_came_and_went(shared, body, between, is_touched):
+def test_watch_detects_a_key_that_was_created_and_deleted(shared, body, between, is_touched):
     for node in shared.running():
         watcher = Link(node, "watch {w}lock")
         Link(shared.nodes[1], *between)
@@ -149,7 +149,7 @@ def test_watch_notices_a_key_that_came_and_went(shared, body, between, is_touche
         assert (watcher.ask("exec") is None) == is_touched
 
 
-def test_watch_notices_it_behind_more_changes_than_the_history_holds(shared):
+def test_watch_detects_a_change_that_is_older_than_the_history(shared):
     watcher = Link(shared.nodes[2], "watch {w}lock")
     other = Link(shared.nodes[1], "set {w}lock 1", "del {w}lock")
     for _ in range(40):
@@ -378,7 +378,7 @@ def test_commands_without_keys_need_a_grant_in_the_keyspace(guarded):
     assert ada.ask("ping") == "PONG"
 
 
-def test_a_reader_of_a_prefix_neither_sees_functions_nor_takes_the_room_for_scripts(guarded):
+def test_a_prefix_reader_cannot_list_functions_or_fill_the_script_cache(guarded):
     node = guarded.nodes[1]
     put_user(node, "a/", "kv", ["read"])
     link = Link(node)
@@ -398,7 +398,7 @@ def test_a_reader_of_a_prefix_neither_sees_functions_nor_takes_the_room_for_scri
         assert str(link.ask(command)).startswith("-NOPERM"), command
 
 
-def test_channels_have_the_rights_of_keys(guarded):
+def test_channels_use_the_same_permissions_as_keys(guarded):
     node = guarded.nodes[1]
     put_user(node, "app/")
     root, ada, cache = Link(node, f"auth {ROOT}"), Link(node), Link(node)

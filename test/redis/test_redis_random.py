@@ -44,7 +44,7 @@ def ports_7_4(ports, tmp_path_factory):
 
 
 @pytest.mark.parametrize("family", CHANGED)
-def test_the_commands_that_have_changed_agree_with_redis_7_4(ports_7_4, family, rounds):
+def test_commands_changed_since_redis_7_0_agree_with_redis_7_4(ports_7_4, family, rounds):
     Comparison(ports_7_4, random.getrandbits(32), [family]).run(rounds(50_000, 3_000))
 
 

@@ -47,7 +47,7 @@ def run_smallest(directory, name, *options, path=os.environ["PATH"]):
         env={**os.environ, "PATH": path}, capture_output=True, text=True, check=False)
 
 
-def test_each_row_works_in_its_smallest_size(directory):
+def test_each_benchmark_runs_at_its_smallest_size(directory):
     """The benches mostly wait for elections, so several run at once."""
     usage = subprocess.check_output([BINARY, "bench", "--help"], text=True)
     names = re.findall(r"^  ([a-z]+)  ", usage, re.M)
@@ -75,14 +75,14 @@ def test_a_row_that_measures_nothing_fails_the_run(directory, response, complain
     assert "\nset50_1" not in done.stdout and not pathlib.Path(directory, "kv.json").exists()
 
 
-def test_the_figures_of_the_readme_are_those_of_the_results():
+def test_the_numbers_in_the_readme_match_the_recorded_results():
     assert results.TABLE.search(results.README.read_text())
     parts = json.loads(results.RESULTS.read_text())
     assert results.README.read_text() == results.readme_of(parts), "./dev bench results --redraw"
     assert {part["size"] for part in parts.values()} == {"full"}
 
 
-def test_only_selects_one_table_and_the_report_names_the_other_load(directory):
+def test_the_only_flag_selects_one_table_and_background_load_is_reported(directory):
     done = run_smallest(directory, "redundancy", "--cluster-sizes", "1", "--only", "pool")
     assert done.returncode == 0, done.stdout + done.stderr
     report = json.loads(pathlib.Path(directory, "redundancy.json").read_text())
@@ -90,12 +90,12 @@ def test_only_selects_one_table_and_the_report_names_the_other_load(directory):
     assert float(report["machine"]["other_load_percent"]) >= 0
 
 
-def test_the_figures_of_the_originals_are_those_of_their_results():
+def test_the_comparison_page_matches_its_recorded_results():
     steps = json.loads(page.RESULTS.read_text())
     assert page.PAGE.read_text() == page.text_of(steps), "./dev bench originals --redraw"
 
 
-def test_a_derived_figure_that_misses_says_both():
+def test_a_derived_number_that_misses_its_target_is_marked_as_derived_and_missed():
     row = published.Row("gain", (published.growth, "rate_{}", "base"), (50, 50), published.HIGHER,
                         "too few cores")
     table = published.Table("", published.nodes(1, 3), [row])

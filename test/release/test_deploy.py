@@ -76,7 +76,7 @@ def check(environment, *arguments):
                           timeout=30, env={"PATH": os.environ["PATH"], **environment})
 
 
-def test_the_unit_starts_what_is_there(tmp_path):
+def test_the_systemd_unit_is_valid_and_starts_the_installed_server(tmp_path):
     text = (DEPLOY / "systemd/quorate.service").read_text()
     unit = configparser.ConfigParser(strict=False, interpolation=None)
     unit.optionxform = str
@@ -112,7 +112,7 @@ def port_of(variables, listener):
     return int(port)
 
 
-def test_the_image_serves_what_it_exposes(tmp_path):
+def test_the_container_image_listens_on_the_ports_that_it_exposes(tmp_path):
     variables, ports = image()
     assert ports == {port_of(variables, name) for name in ["HTTP", "RESP", "RAFT"]}
     done = check({**variables, "QUORATE_DATA": str(tmp_path)})

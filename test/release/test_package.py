@@ -52,13 +52,13 @@ def packages(tmp_path_factory):
 
 
 @pytest.mark.soak
-def test_the_checksums_are_those_of_all_files(packages):
+def test_the_checksum_file_covers_all_packages(packages):
     lines = run("sha256sum", "--check", "SHA256SUMS", cwd=packages).splitlines()
     assert len(lines) == len(list(packages.iterdir())) - 1 == (8 if ENGINE.exists() else 7)
 
 
 @pytest.mark.soak
-def test_the_debian_package(packages, tmp_path):
+def test_the_debian_package_contains_a_working_server_and_its_units(packages, tmp_path):
     package = next(packages.glob("quorate_*.deb"))
     assert "libssl3" in run("dpkg-deb", "--field", package, "Depends")
     run("dpkg-deb", "--extract", package, tmp_path)
@@ -118,7 +118,7 @@ def test_every_packaged_program_is_hardened(packages, tmp_path):
     ("-pie", []), ("-static-pie", []), ("-no-pie", ["PIE"]), ("-Wl,-z,norelro", ["RELRO"]),
     ("-Wl,-z,lazy", ["BIND_NOW"]), ("-Wl,-z,execstack", ["non-executable stack"]),
     ("-fno-stack-protector", ["stack protector"]), ("-U_FORTIFY_SOURCE", ["fortify"])])
-def test_the_hardening_options_of_the_build_satisfy_that_check(option, missing, tmp_path):
+def test_the_build_options_pass_the_hardening_check(option, missing, tmp_path):
     block = re.search(r"^if\(QUORATE_HARDEN\)(.*?)^endif",
                       (ROOT / "cmake/compiler.cmake").read_text(), re.M | re.S)[1]
     options = " ".join(re.findall(r"_options\((.*?)\)", block, re.S)).split()
@@ -163,7 +163,7 @@ def test_the_server_of_the_tarball_runs_in_a_root_without_any_library(packages, 
 
 
 @pytest.mark.soak
-def test_the_wheel_of_the_python_client(packages, tmp_path):
+def test_the_wheel_of_the_python_client_installs_and_imports(packages, tmp_path):
     wheel = next(packages.glob("quorate_client-*.whl"))
     run(sys.executable, "-m", "pip", "install", "-q", "--no-deps", "--target", tmp_path, wheel)
     program = "import quorate, quorate.aio; print(quorate.__version__)"
@@ -184,7 +184,7 @@ def test_a_wheel_built_in_the_tree_leaves_nothing_untracked(tmp_path):
 
 
 @pytest.mark.soak
-def test_the_sources(packages):
+def test_the_source_archive_contains_the_build_files(packages):
     archive, = (path for path in packages.glob("quorate-*.tar.gz") if "-linux-" not in path.name)
     with tarfile.open(archive) as sources:
         assert archive.name.replace(".tar.gz", "/CMakeLists.txt") in sources.getnames()
@@ -225,7 +225,7 @@ def on_network(network, number, hosts):
 
 
 @pytest.mark.soak
-def test_the_production_page_with_systemd_and_haproxy(podman, tmp_path):
+def test_the_production_guide_works_with_systemd_and_haproxy(podman, tmp_path):
     hosts = ["db1", "db2", "db3", "balancer"]
 
     def on(host, script):
@@ -534,7 +534,7 @@ def check_pod_security(kubelet, templates):
 
 
 @pytest.mark.soak
-def test_the_chart_refuses_what_cannot_work_and_labels_the_metrics():
+def test_the_helm_chart_refuses_invalid_values_and_labels_the_metrics():
     require("helm")
     command = ["helm", "template", "quorate", ROOT / "deploy/helm/quorate", "--set",
                "image.repository=quorate", "--set"]

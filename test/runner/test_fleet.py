@@ -54,7 +54,7 @@ def project(shared, tmp_path):
         yield made
 
 
-def test_a_list_has_the_verdicts_of_one_machine(project):
+def test_a_command_list_has_the_same_verdicts_on_workers_as_locally(project):
     project.write("tests", """true
 exit 77
 echo why; exit 3
@@ -75,7 +75,7 @@ echo why; exit 3
     assert re.search(r"FAIL echo why; exit 3 \(\d+\.\d+ s on w[12]\)", shown), shown
 
 
-def test_a_flaky_test_is_told_from_a_failed_one(project):
+def test_a_flaky_test_is_distinguished_from_a_failed_one(project):
     project.write("tests", "mkdir x && exit 1; true\nfalse\n")
     done = project.call("list", "tests", "--retries", "1", "--junit", "a.xml", "--html", "a.html")
     assert done.returncode == 1
@@ -106,11 +106,11 @@ set_tests_properties(up a b down PROPERTIES WORKING_DIRECTORY "%s/build")
     assert outcomes(results) == dict.fromkeys(["up", "a", "b", "down", "other"], "passed")
 
 
-def test_a_program_has_the_verdicts_of_one_machine(project, program):  # noqa: F811
+def test_gtest_has_the_same_verdicts_on_workers_as_locally(project, program):  # noqa: F811
     assert outcomes(project.run("gtest", program, code=1)) == VERDICTS
 
 
-def test_pytest_has_the_verdicts_of_one_machine(project):
+def test_pytest_has_the_same_verdicts_on_workers_as_locally(project):
     project.write("tests/test_a.py", PYTEST.format(count=20))
     project.write("tests/test_broken.py", "import no_such_module\n")
     project.write("tests/test_not_here.py",
@@ -153,7 +153,7 @@ def test_it(server): pass
     assert "it has lost a connection" in results["fixtures of session 1"]["message"]
 
 
-def test_the_audit_proves_the_run(project):
+def test_the_audit_confirms_that_no_test_was_lost_or_counted_twice(project):
     project.write("tests", "".join(f"test {n} != 7\n" for n in range(50)))
     assert project.call("list", "tests").returncode == 1
     del project.environment["QUORATE_NODES"]  # the run knows its cluster
@@ -173,7 +173,7 @@ def test_the_whole_output_stays_on_the_worker(project):
     assert whole == "".join(f"{number}\n" for number in range(1, 100001))
 
 
-def test_the_folder_of_the_project_does_not_show_the_key(project):
+def test_the_project_folder_does_not_reveal_the_secret_key_of_the_run(project):
     project.write("tests", "ls .quorate-*; cat .quorate-*; exit 1\n")
     results = project.run("list", "tests", code=1)
     output = next(iter(results.values()))["output"]

@@ -54,7 +54,7 @@ def program(tmp_path_factory):
     return folder / "a_test"
 
 
-def test_verdicts_of_a_program(project, program):
+def test_each_test_of_a_gtest_program_gets_its_verdict(project, program):
     project.environment["GTEST_TOTAL_SHARDS"] = "2"
     project.environment["GTEST_SHARD_INDEX"] = "0"
     for flags in ([], ["--alone"]):
@@ -79,7 +79,7 @@ def test_cases_that_ctest_discovered_share_a_process(project, program):
     assert outcomes(results) == {**expected, "suite.exits": "passed"}
 
 
-def test_a_list_of_commands(project):
+def test_a_list_of_commands_runs_as_tests(project):
     project.write("tests", """# comment
 true
 exit 77
@@ -96,7 +96,7 @@ exit 77
     assert done.returncode == 2 and "line 2: comand is unknown" in done.stderr
 
 
-def test_reports(project):
+def test_junit_and_html_reports_are_written(project):
     project.write("tests", '{"name": "bad", "command": "printf \'<\\\\033[1m&\\\\001\'; exit 1"}\n'
                            '{"name": "flaky", "command": "mkdir x && exit 1; true"}\ntrue\n')
     done = project.call("list", "tests", "--retries", "1", "--junit", "a.xml", "--html", "a.html")
@@ -112,7 +112,7 @@ def test_reports(project):
     assert page.count("<rect") == 5 and "http" not in page
 
 
-def test_results_of_earlier_runs(project):
+def test_the_results_of_earlier_runs_can_be_shown(project):
     assert project.call("results").returncode == 2
     project.write("tests", "true\necho why; false\n")
     project.call("list", "tests")
@@ -122,7 +122,7 @@ def test_results_of_earlier_runs(project):
     assert len(open(path, encoding="utf-8").readlines()) == 2
 
 
-def test_fail_fast_starts_no_more(project):
+def test_fail_fast_starts_no_more_tests(project):
     project.write("tests", "".join(f"exit 1 # {n}\n" for n in range(9)))
     results = project.run("list", "tests", "-j1", "--fail-fast=2", code=1)
     assert sorted(outcomes(results).values()) == ["failed"] * 2 + ["not run"] * 7
@@ -175,7 +175,7 @@ class Terminal:
         return os.waitstatus_to_exitcode(os.waitpid(self.pid, 0)[1])
 
 
-def test_failures_stay_and_the_bar_goes(project):
+def test_the_terminal_keeps_failures_and_clears_the_progress_bar(project):
     project.write("tests", "echo reason; exit 3\nuntil [ -e seen ]; do sleep 0.05; done\n")
     terminal = Terminal(project, "list", "tests", "-j2")
     terminal.read_until("1 of 2, 1 failed")

@@ -70,7 +70,7 @@ def project(tmp_path_factory):
     return made
 
 
-def test_verdicts_are_those_of_the_table(project, timed):
+def test_ctest_properties_give_the_expected_verdicts(project, timed):
     with Stopwatch() as watch:
         results = project.run("ctest", "build", "-j4", code=1)
     assert not timed or watch.seconds < 15, "no verdict waits for a process that was left behind"
@@ -79,7 +79,7 @@ def test_verdicts_are_those_of_the_table(project, timed):
     assert "left a process behind" in results["leaves_a_process"]["message"]
 
 
-def test_the_table_is_right_about_ctest(project):
+def test_real_ctest_gives_the_expected_verdicts_too(project):
     done = subprocess.run(["ctest", "--test-dir", project.folder / "build", "-j4"],
                           capture_output=True, text=True, check=False)
     said = dict(re.findall(r"Test +#\d+: (\w+) (.*)", done.stdout))
@@ -87,7 +87,7 @@ def test_the_table_is_right_about_ctest(project):
         assert theirs in said[name], name
 
 
-def test_ctest_selects_and_its_fixtures_come_along(project):
+def test_a_ctest_selection_includes_its_fixtures(project):
     results = project.run("ctest", "build", "-R", "uses_the_server|^passes$", code=0)
     assert set(results) == {"passes", "starts_a_server", "uses_the_server", "stops_the_server"}
 
@@ -100,7 +100,7 @@ def test_shards_cover_everything_once(project):
                                     and "leaves" not in name} | {"is_not_built"})
 
 
-def test_resources_are_shared_out(tmp_path):
+def test_ctest_resources_are_allocated_to_tests(tmp_path):
     project = Project(tmp_path)
     project.write("gpus.json", '{"version": {"major": 1, "minor": 0}, '
                                '"local": [{"gpus": [{"id": "x", "slots": 2}]}]}')

@@ -52,7 +52,7 @@ def test_the_run_fails_as_pytest_does(project, files, said):  # noqa: F811
     assert "cannot run in parallel" not in done.stdout
 
 
-def test_one_slot_is_one_plain_pytest(project):  # noqa: F811
+def test_a_run_with_one_slot_uses_a_single_plain_pytest_process(project):  # noqa: F811
     project.write("test_a.py", """
 import os, pytest
 def test_leaks(): os.environ["LEAKED"] = "1"
@@ -89,7 +89,7 @@ def test_pyargs_may_name_a_module_outside_the_root_folder(project):  # noqa: F81
     assert sorted(outcomes(results).values()) == ["failed", "passed"]
 
 
-def test_a_worker_runs_the_plain_pytest_with_the_configuration_above(remote):  # noqa: F811
+def test_plain_pytest_on_a_worker_finds_the_configuration_in_a_parent_folder(remote):  # noqa: F811
     remote.write("pytest.ini", "[pytest]\npython_functions = check_*\n")
     remote.write("tests/deep/conftest.py", LEAKS)
     remote.write("tests/deep/test_a.py", "def check_it(): pass\n")

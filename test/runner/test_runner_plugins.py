@@ -83,7 +83,7 @@ def judge(made, python, *words):
                           capture_output=True, text=True, env=made.environment)
 
 
-def test_the_verdicts_and_the_page_are_those_of_pytest(anywhere, python):  # noqa: F811
+def test_verdicts_and_the_html_report_match_plain_pytest(anywhere, python):  # noqa: F811
     for name, text in FILES.items():
         anywhere.write(name, text)
     words = ["--html=page.html", "--randomly-seed=7"]

@@ -20,7 +20,7 @@ def project(tmp_path):
     return made
 
 
-def test_each_outcome_of_pytest(project):
+def test_each_pytest_outcome_maps_to_a_verdict(project):
     project.write("test_all.py", """
 import pytest
 def test_passes(): pass
@@ -155,7 +155,7 @@ def module(): note("module begins"); yield; note("module ends")
     assert log == ["session begins", *["module begins", "module ends"] * 3, "session ends"]
 
 
-def test_arguments_of_pytest_select(project):
+def test_pytest_arguments_select_the_tests(project):
     project.write("test_a.py", "import pytest\ndef test_x(): pass\ndef test_y(): pass\n"
                                "@pytest.mark.slow\ndef test_z(): pass\n")
     project.write("test_b.py", "def test_x(): pass\n")
@@ -170,7 +170,7 @@ def test_arguments_of_pytest_select(project):
     assert project.call("pytest", *PYTHON, "-k", "nothing").returncode == 2
 
 
-def test_last_failed_retries_and_flaky(project):
+def test_failed_tests_can_be_rerun_and_retries_detect_flaky_tests(project):
     project.write("test_a.py", """
 import os
 def test_good(): pass
@@ -230,7 +230,7 @@ def test_loud():
     assert "characters left out" in output and len(output) < 100_000
 
 
-def test_a_run_that_was_cut_short_goes_on(project):
+def test_an_interrupted_run_can_be_resumed(project):
     for name in "abcd":
         project.write(f"test_{name}.py", f"def test_1(): assert {name != 'b'}\n"
                                          "def test_2(): pass\n")

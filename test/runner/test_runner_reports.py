@@ -81,7 +81,7 @@ def test_jenkins_and_surefire_accept_the_junit_report(project):
     (3, "true\n", ["--junit", "no/such/folder/a.xml"], "cannot write no/such/folder/a.xml"),
     (4, "true\nsleep 30\n", ["--deadline", "1s"], "The run has reached its time limit"),
 ])
-def test_exit_codes(project, code, tests, flags, said):
+def test_each_outcome_of_a_run_has_its_exit_code(project, code, tests, flags, said):
     project.write("tests", tests)
     done = project.call("list", "tests", "-j1", *flags)
     assert done.returncode == code, done.stdout + done.stderr

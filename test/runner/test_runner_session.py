@@ -149,7 +149,7 @@ def pytest_sessionfinish(session):
     assert done.returncode == 1 and "has leaked: test_it" in done.stdout, done.stdout
 
 
-def test_options_that_run_no_test(project):
+def test_collect_only_and_conflicting_options_run_no_test(project):
     project.write("test_a.py", "def test_it(): open('ran', 'w')\n")
     done = project.call(*PYTEST, "--collect-only", "-q")
     assert done.returncode == 0 and "test_a.py::test_it" in done.stdout

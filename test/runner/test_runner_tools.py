@@ -90,7 +90,7 @@ def test_a_run_passes_only_if_the_tool_has_ended_well_and_reported_all(project, 
         assert done.returncode == expected, (text, code, done.stdout)
 
 
-def test_go_gets_all_packages_or_those_that_failed(project):
+def test_go_test_is_given_all_packages_or_only_the_failed_ones(project):
     replay(project, "go", (RECORDED / "go.txt").read_text(), 1)
     project.write("go.mod", "")
     assert project.call().returncode == 1
@@ -196,7 +196,7 @@ def test_junit_reports_count_if_they_are_new_and_whole(anywhere):
 @pytest.mark.parametrize("command, code", [
     ("touch a.xml", 1), ("touch -m a.xml", 1), ("chmod 600 a.xml", 1),
     ("cp a.xml b; rm a.xml; cp b a.xml", 0), ("echo >> a.xml", 0)])
-def test_an_old_report_does_not_become_new_by_its_times(project, command, code):
+def test_an_old_report_is_not_accepted_because_of_its_timestamps(project, command, code):
     os.utime(project.write("a.xml", '<testsuite><testcase name="it"/></testsuite>'), (1, 1))
     write_list(project, old={"command": command, "junit": "*.xml"})
     project.run("list", "tests", code=code)
@@ -228,7 +228,7 @@ not ok 4 - later # todo soon
 """
 
 
-def test_tap_needs_its_plan(project):
+def test_tap_output_without_its_plan_line_fails(project):
     project.write("all", TAP)
     write_list(project, **{name: {"command": command, "tap": True} for name, command in {
         "all": "cat all; echo 'not ok 5' >&2", "short": "echo 1..2; echo ok",
@@ -307,7 +307,7 @@ def git(project, *words):
     subprocess.run(["git", *words], cwd=project.folder, check=True)
 
 
-def test_sources_with_the_name_of_a_kept_folder_are_sent_and_never_kept(remote):
+def test_sources_in_a_folder_named_like_a_cached_folder_are_always_sent(remote):
     remote.write("quorate-test.json", json.dumps(
         {"setup": "mkdir env", "lock": ["tests"], "keep": ["env"]}))
     remote.write("tests", "test -d env && grep good src/env/tracked src/env/new -c | grep -c :1 "
@@ -338,7 +338,7 @@ def test_workers_get_test_files_that_git_ignores(remote, tool, file):
 
 
 @pytest.mark.parametrize("file", ["cases/bad", ".env", "src/env/bad"])
-def test_the_user_decides_about_other_files_that_would_stay_behind(remote, file):
+def test_the_user_decides_whether_other_ignored_files_are_sent(remote, file):
     remote.write(".gitignore", "cases\n.env\n__pycache__\n")
     for name in (file, "__pycache__/a.pyc", "env/of_the_client"):
         remote.write(name, "")
@@ -389,7 +389,7 @@ def test_workers_without_the_tool_leave_the_run(remote):
     assert "Excluding worker w1: the tool cannot start" in done.stdout, done.stdout
 
 
-def test_files_that_tests_make_come_back(remote, tmp_path):
+def test_files_that_tests_create_are_copied_back(remote, tmp_path):
     remote.write("out/sent", "as it was")
     meet = f"(cd {tmp_path}; touch $QUORATE_WORKER; until ls w1 w2; do sleep 0.05; done)"
     make = ("mkdir -p a/b; seq 500000 > a/b/large.log; echo $QUORATE_WORKER > out/who.txt; "
@@ -433,7 +433,7 @@ def write_project(project, request, tool, files):
 
 @pytest.mark.soak
 @pytest.mark.parametrize("tool", PROJECTS)
-def test_the_tool_itself_has_these_verdicts(anywhere, request, tool):
+def test_each_real_test_tool_gives_the_expected_verdicts(anywhere, request, tool):
     write_project(anywhere, request, tool, PROJECTS[tool][0])
     results = anywhere.run(tool, *(["--", "--test-threads=2"] if tool == "cargo" else []), code=1)
     check_results(tool, results)

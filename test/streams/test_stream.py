@@ -76,7 +76,7 @@ QUERIES = {
 
 
 @pytest.mark.parametrize("name", QUERIES)
-def test_a_query_gives_what_another_engine_gives(name, tmp_path, bids, lines):
+def test_query_results_match_a_reference_engine(name, tmp_path, bids, lines):
     ours, theirs = QUERIES[name]
     expected = oracle(bids, theirs)
     assert expected
@@ -115,7 +115,7 @@ MORE = {
 
 
 @pytest.mark.parametrize("name", MORE)
-def test_sessions_and_joins_give_what_another_engine_gives(name, tmp_path, bids, lines):
+def test_sessions_and_joins_match_a_reference_engine(name, tmp_path, bids, lines):
     ours, theirs = MORE[name]
     # Keeping rows for longer than the join's time range must not change the result.
     table = BID.replace("watermark =", "keep = '10 seconds', watermark =")
@@ -135,7 +135,7 @@ def test_late_rows_go_to_a_table_of_their_own(tmp_path):
     assert (tmp_path / "late.json").read_text() == '{"auction":3}\n{"auction":5}\n'
 
 
-def test_validate_refuses_what_cannot_run_for_ever(tmp_path):
+def test_validate_refuses_queries_that_cannot_run_on_an_endless_stream(tmp_path):
     def validate(query):
         (tmp_path / "job.sql").write_text(BID + query)
         return subprocess.run([BINARY, "stream", "validate", "job.sql"], cwd=tmp_path,
@@ -148,7 +148,7 @@ def test_validate_refuses_what_cannot_run_for_ever(tmp_path):
         assert done.returncode == 1 and f"because of {call}" in done.stderr
 
 
-def test_a_terminal_shows_what_is_not_final(tmp_path):
+def test_a_terminal_shows_provisional_results(tmp_path):
     (tmp_path / "job.sql").write_text("""
         CREATE TABLE ticks (n BIGINT) WITH (connector = 'generator', values = 'n', rows = 3000,
                                             rows_per_second = 1000);
@@ -159,7 +159,7 @@ def test_a_terminal_shows_what_is_not_final(tmp_path):
     assert len(counts) > 2 and counts == sorted(counts) and counts[-1] == 3000
 
 
-def test_errors_name_the_place(tmp_path):
+def test_errors_give_their_position_in_the_script(tmp_path):
     done = run(tmp_path, BID + "SELECT auction,\n  nosuch\nFROM bid")
     assert done.returncode == 1
     assert "job.sql:4:3: " in done.stderr and "\n    nosuch\n    ^" in done.stderr
@@ -176,7 +176,7 @@ def test_errors_name_the_place(tmp_path):
 
 
 @pytest.mark.parametrize("name", ["streams", "streams-sources", "streams-python"])
-def test_the_guide_shows_what_happens(tmp_path, name):
+def test_the_output_in_the_guide_matches_the_real_output(tmp_path, name):
     page = (ROOT / f"docs/guide/{name}.md").read_text()
     examples = re.findall(r"^```\n((?:(?!^```).)*)^```\n```json\n(.*?)^```", page, re.M | re.S)
     assert len(examples) >= 2

@@ -126,7 +126,7 @@ def test_a_job_that_is_killed_again_and_again_writes_each_row_once(tmp_path, thr
         events *= 2  # the job finished too early on a fast machine
 
 
-def test_checkpoints_are_refused_where_they_would_lie(tmp_path):
+def test_checkpoints_are_refused_if_a_job_could_not_resume_correctly(tmp_path):
     prepare(tmp_path / "job", 1000)
     job = tmp_path / "job"
     (job / "job.sql").write_text(
@@ -140,7 +140,7 @@ def test_checkpoints_are_refused_where_they_would_lie(tmp_path):
     assert done.returncode == 0 and done.stdout == '{"a":1}\n{"a":2}\n', done.stderr
 
 
-def test_a_script_may_change_as_far_as_the_state_fits(tmp_path):
+def test_a_script_may_change_if_its_state_stays_compatible(tmp_path):
     (tmp_path / "rows").write_text("".join(f'{{"a": {i}}}\n' for i in range(10)))
     tables = ("CREATE TABLE t (a BIGINT) WITH (connector = 'file', path = 'rows');"
               "CREATE TABLE sum (a HUGEINT) WITH (connector = 'file', path = 'sum');"
@@ -162,7 +162,7 @@ def test_a_script_may_change_as_far_as_the_state_fits(tmp_path):
     assert refused.returncode == 1 and "the query into sum has changed" in refused.stderr
 
 
-def test_a_checkpoint_writes_what_has_changed(tmp_path):
+def test_a_checkpoint_writes_only_the_changed_state(tmp_path):
     """300,000 keys are in the state, and then a few rows change some of them."""
     (tmp_path / "job.sql").write_text("""
 CREATE TABLE keys (id BIGINT, seen TIMESTAMP)

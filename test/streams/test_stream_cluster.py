@@ -118,7 +118,7 @@ def read_results(cluster):
 
 
 @pytest.mark.parametrize("kills", [pytest.param(0, marks=pytest.mark.soak), 6])
-def test_a_job_gives_the_same_numbers_whoever_is_killed(tmp_path, directory, keep, kills):
+def test_results_are_the_same_whichever_process_is_killed(tmp_path, directory, keep, kills):
     events = 30_000
     hot, dear = undisturbed(tmp_path, events)
     job = tmp_path / "bids.sql"
@@ -151,7 +151,7 @@ def test_a_job_gives_the_same_numbers_whoever_is_killed(tmp_path, directory, kee
         keep(cluster)
 
 
-def test_jobs_are_seen_cancelled_and_continued(tmp_path, directory, keep):
+def test_jobs_can_be_listed_cancelled_and_resumed(tmp_path, directory, keep):
     (tmp_path / "slow.sql").write_text(SOURCE.format(events=10_000_000, rate=1000) + TABLES + QUERY)
     (tmp_path / "wrong.sql").write_text("SELEC 1")
     with Cluster(directory) as cluster, Workers(cluster.start(), tmp_path) as workers:
@@ -251,7 +251,7 @@ def test_a_second_run_is_not_taken_for_a_repetition_of_the_first(tmp_path, direc
 
 
 @pytest.mark.parametrize("seconds", [1, pytest.param(15, marks=pytest.mark.soak)])
-def test_a_full_queue_holds_up_a_job(tmp_path, directory, keep, seconds):
+def test_a_full_queue_applies_backpressure_to_a_job(tmp_path, directory, keep, seconds):
     job = tmp_path / "job.sql"
     job.write_text("""
         CREATE TABLE numbers (n BIGINT) WITH (connector = 'generator', values = 'n', rows = 200);

@@ -89,7 +89,7 @@ def test_each_line_is_a_row_or_a_skipped_line(tmp_path):
         for n, line in enumerate(lines, 1)]
 
 
-def test_the_option_timestamps_applies_to_all_of_them(tmp_path):
+def test_the_timestamps_option_applies_to_every_timestamp_type(tmp_path):
     at, utc = "2026-01-01T10:00:00+02:00", "2026-01-01 08:00:00"
     script = """CREATE TABLE e (s TIMESTAMP_S, ms TIMESTAMP_MS, ns TIMESTAMP_NS{})
                   WITH (connector = 'stdin', timestamps = '{}'); FROM e;"""
@@ -103,7 +103,7 @@ def test_the_option_timestamps_applies_to_all_of_them(tmp_path):
     assert rows(run(tmp_path, script.format("", "ms"), json.dumps(line))) == [(utc, utc, utc)]
 
 
-def test_the_line_null_is_no_row(tmp_path):
+def test_a_json_null_line_is_not_a_row(tmp_path):
     done = run(tmp_path, "CREATE TABLE e (n INT) WITH (connector = 'stdin', on_error = 'skip');"
                "FROM e;", 'null\n{"n": 1}\n null\n')
     assert rows(done) == [(1,)] and "2 lines of e could not be read" in done.stderr
@@ -118,7 +118,7 @@ def test_csv_with_one_column_is_read_as_it_was_written(tmp_path):
 
 
 @pytest.mark.parametrize("options", ["", ", rotate = '1 hour'"])
-def test_numbers_that_json_lacks_are_written_as_texts(tmp_path, options):
+def test_numbers_that_json_cannot_represent_are_written_as_strings(tmp_path, options):
     columns = "(v DOUBLE, l STRUCT(nan FLOAT)[], j JSON, t VARCHAR)"
     lines = [{"v": v, "l": [{"nan": one}], "j": [one], "t": 'NaN \\" inf\1'} for v, one in [
         ("Infinity", 1.5), (0.1, "-Infinity"), ("NaN", "NaN"), (None, None), (1e300, 2.0)]]
@@ -211,7 +211,7 @@ def table_after(done):
 
 
 @pytest.mark.parametrize("form", ["debezium", "envelope", "upsert"])
-def test_changes_give_the_table_that_a_database_has(tmp_path, form):
+def test_change_events_reproduce_the_table_of_the_source_database(tmp_path, form):
     events, table = change_events(6000)
     lines = {"debezium": [*events, None],
              "envelope": [{"schema": {"fields": []}, "payload": event} for event in events],
@@ -231,7 +231,7 @@ def test_a_change_without_a_row_is_refused(tmp_path, line, said):
 
 
 @pytest.mark.parametrize("before", [1, 2046, 2047])
-def test_an_update_is_skipped_as_a_whole(tmp_path, before):
+def test_an_invalid_update_event_is_skipped_as_a_whole(tmp_path, before):
     """An update consists of two rows, which may be at the end of a batch."""
     def row(number, amount=1):
         return {"id": number, "shop": "a", "amount": amount}

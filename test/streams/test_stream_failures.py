@@ -37,7 +37,7 @@ def send(pids, number):
 
 
 @pytest.mark.parametrize("seconds", [1, pytest.param(12, marks=pytest.mark.soak)])
-def test_a_keyspace_without_room_holds_up_a_job(tmp_path, directory, keep, seconds):
+def test_a_full_keyspace_applies_backpressure_to_a_job(tmp_path, directory, keep, seconds):
     with Cluster(directory, count=1) as cluster, Workers(cluster.start(), tmp_path) as workers:
         workers.start()
         http = f"127.0.0.1:{cluster.running()[0].http}"
@@ -60,7 +60,7 @@ def test_a_keyspace_without_room_holds_up_a_job(tmp_path, directory, keep, secon
         keep(cluster)
 
 
-def test_jobs_start_without_the_only_node_that_their_worker_was_given(tmp_path, directory, keep):
+def test_jobs_start_although_the_seed_node_of_their_worker_is_down(tmp_path, directory, keep):
     with Cluster(directory) as cluster, Workers(cluster.start(), tmp_path) as workers:
         cluster.wait_settled()  # so that each node leads a group: clients learn the leaders
         given = cluster.nodes[1]
@@ -126,7 +126,7 @@ def test_checkpoints_of_a_removed_job_are_deleted(tmp_path, directory, keep):
         keep(cluster)
 
 
-def test_clusters_that_share_a_place_leave_the_files_of_each_other_alone(tmp_path, directory, keep):
+def test_clusters_that_share_a_checkpoint_folder_keep_separate_files(tmp_path, directory, keep):
     """Both clusters have a job with the same name, and need its files for a restart."""
     place = tmp_path / "checkpoints"
     (tmp_path / "other").mkdir()
@@ -149,7 +149,7 @@ def test_clusters_that_share_a_place_leave_the_files_of_each_other_alone(tmp_pat
         keep(cluster)
 
 
-def test_a_job_submitted_anew_leaves_no_files_behind(tmp_path, directory, keep):
+def test_a_resubmitted_job_leaves_no_files_behind(tmp_path, directory, keep):
     place = tmp_path / "checkpoints"
     with Cluster(directory, count=1) as cluster, Workers(cluster.start(), tmp_path) as workers:
         workers.start("--checkpoints", str(place))
@@ -249,7 +249,7 @@ def test_a_suspended_attempt_takes_no_messages_from_the_next_one(tmp_path, direc
         keep(cluster)
 
 
-def test_a_job_submitted_anew_waits_for_the_messages_of_the_one_before(tmp_path, directory, keep):
+def test_a_resubmitted_job_waits_for_messages_leased_by_its_predecessor(tmp_path, directory, keep):
     with Cluster(directory, count=1) as cluster, Workers(cluster.start(), tmp_path) as workers, \
             redis.Redis(port=cluster.running()[0].resp, protocol=3,
                         decode_responses=True) as client:

@@ -130,7 +130,7 @@ def test_a_table_can_be_a_keyspace(tmp_path, directory, keep):
         keep(cluster)
 
 
-def test_large_state_lies_in_s3(tmp_path, directory, keep):
+def test_large_state_is_stored_in_s3(tmp_path, directory, keep):
     """Each row has its own key, so the state is several megabytes. Each worker is killed once."""
     script = """
       CREATE TABLE numbers (n BIGINT) WITH (connector = 'generator', values = 'n', rows = 200000,
@@ -168,7 +168,7 @@ def test_large_state_lies_in_s3(tmp_path, directory, keep):
 
 
 @pytest.mark.parametrize("threads", [1, 3])
-def test_a_job_that_is_far_behind_needs_no_place_for_its_rows(tmp_path, directory, keep, threads):
+def test_a_job_with_a_large_backlog_needs_no_checkpoint_folder(tmp_path, directory, keep, threads):
     """Unsent output rows are part of a checkpoint, which must fit into the cluster's log."""
     rows = 300_000
     with Cluster(directory, count=1) as cluster, Workers(cluster.start(), tmp_path) as workers:
@@ -359,7 +359,7 @@ def test_an_uploaded_script_gets_a_job_id(directory):
         assert status(cluster, json.loads(done.stdout)["job_id"])["script"] == FLINK
 
 
-def test_jobs_are_measured(tmp_path, directory, keep):
+def test_jobs_export_metrics(tmp_path, directory, keep):
     with Cluster(directory, count=1) as cluster, Workers(cluster.start(), tmp_path) as workers:
         workers.start()
         submit(cluster, tmp_path, "slow",

@@ -120,7 +120,7 @@ def test_a_topic_that_does_not_exist_is_named(tmp_path, broker):
 
 
 @pytest.mark.soak
-def test_each_row_is_there_once_whoever_is_killed(tmp_path, directory, keep, broker):
+def test_each_row_is_written_once_whichever_process_is_killed(tmp_path, directory, keep, broker):
     """`./dev kills` is a longer version of this test."""
     with Cluster(directory) as cluster:
         faults, seen = run_under_kills(tmp_path, cluster.start(), broker, 160 if LONG else 8)

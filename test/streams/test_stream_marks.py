@@ -74,7 +74,7 @@ def jobs(tmp_path, cluster, client):
         yield Jobs(cluster, tmp_path)
 
 
-def test_a_job_does_not_start_behind_its_sinks(tmp_path, client, jobs):
+def test_a_job_does_not_start_from_a_state_older_than_its_sinks(tmp_path, client, jobs):
     script = COPY + views(
         board=("connector = 'sorted_set'", BEST), best=("connector = 'keys'", BEST),
         fields=("connector = 'hash'", BEST), sent=("connector = 'queue'", "FROM scores"),
@@ -230,7 +230,7 @@ def test_a_job_continues_in_a_restored_cluster(tmp_path, cluster, client, jobs):
         lead(redis.Redis(port=target.nodes[1].resp, decode_responses=True), "a", 2, total=3)
 
 
-def test_another_spelling_names_the_same_keys(cluster, client, jobs):
+def test_equivalent_key_expressions_count_as_the_same_sink(cluster, client, jobs):
     def board(key):
         return SCORES + views(top=(f"connector = 'sorted_set', key = '{key}'", BEST))
     assert not jobs.start("plain", BOARD)
@@ -245,7 +245,7 @@ def test_another_spelling_names_the_same_keys(cluster, client, jobs):
     assert set(jobs.start("plain", BOARD, "--from", "plain")) == {"board"}
 
 
-def test_a_result_that_updates_cannot_move(client, jobs):
+def test_an_updating_result_cannot_change_its_destination(client, jobs):
     def totals(options):
         return SCORES + views(board=(f"connector = 'sorted_set'{options}", BEST.split("ORDER")[0]))
     assert not jobs.start("moved", totals(""))
@@ -269,7 +269,7 @@ def test_a_renamed_source_is_not_read_twice(client, jobs):
     assert client.xlen("copy") == 1
 
 
-def test_a_lost_mark_is_noticed(client, jobs):
+def test_a_job_fails_if_the_progress_marker_of_its_sink_is_deleted(client, jobs):
     assert not jobs.start("lost", BOARD)
     lead(client, "a", 1)
     client.delete(*client.keys("stream/mark/*"))
@@ -299,7 +299,7 @@ def test_the_engine_prints_help_after_a_command():
 
 
 @pytest.mark.soak
-def test_a_job_does_not_start_behind_its_topics(tmp_path, client, jobs):
+def test_a_job_does_not_start_from_a_state_older_than_its_output_topics(tmp_path, client, jobs):
     with Broker(tmp_path / "kafka") as broker:
         topic = f"connector = 'kafka', brokers = '{broker.address}'"
         sinks = {"once": (topic, "FROM scores"), "best": (f"{topic}, key = 'player'", BEST),

@@ -140,7 +140,7 @@ def same(rows):
 
 
 @pytest.mark.parametrize("name", ORACLE)
-def test_a_query_gives_what_sqlite_gives(name, tmp_path, auctions):
+def test_query_results_match_sqlite(name, tmp_path, auctions):
     expected = same(auctions.execute(ORACLE[name]).fetchall())
     assert expected
     found = run(tmp_path, (NEXMARK / f"{name}.sql").read_text())
@@ -148,6 +148,6 @@ def test_a_query_gives_what_sqlite_gives(name, tmp_path, auctions):
 
 
 @pytest.mark.parametrize("name", ["q3", "q5", "q8", "q11", "q14", "q15", "q18"])
-def test_it_gives_the_same_on_several_threads(name, tmp_path, auctions):
+def test_results_are_the_same_on_several_threads(name, tmp_path, auctions):
     found = run(tmp_path, (NEXMARK / f"{name}.sql").read_text(), "--parallel", "3")
     assert same(row.values() for row in found) == same(auctions.execute(ORACLE[name]).fetchall())

@@ -112,7 +112,7 @@ def test_a_sink_does_not_round(tmp_path, insert):
 
 
 @pytest.mark.parametrize("options, hour", [("", 8), (", timestamps = 'text'", 10)])
-def test_a_time_zone_counts_by_default(tmp_path, options, hour):
+def test_a_time_zone_offset_is_applied_by_default(tmp_path, options, hour):
     script = f"""CREATE TABLE e (t TIMESTAMP) WITH (connector = 'stdin'{options});
                  SELECT hour(t) FROM e"""
     assert rows(run(tmp_path, script, '{"t": "2026-01-01T10:00:00+02:00"}')) == [(hour,)]

@@ -124,7 +124,7 @@ QUERIES = {
 
 
 @pytest.mark.parametrize("name", QUERIES)
-def test_a_query_is_right(tmp_path, name):
+def test_each_query_gives_the_expected_rows(tmp_path, name):
     query, live, rows = QUERIES[name]
     assert run(tmp_path, table() + query) == rows
     assert is_live(tmp_path, table() + query) == live
@@ -143,7 +143,7 @@ def test_an_as_of_join_keeps_the_newest_row_of_each_key(tmp_path):
     assert run(tmp_path, script) == [(n, min(n, 2 + n % 2)) for n in range(60)]
 
 
-def test_a_join_does_not_forget_the_partners_of_rows_that_wait_in_an_earlier_join(tmp_path):
+def test_a_join_keeps_the_matches_of_rows_that_wait_in_an_earlier_join(tmp_path):
     """The first join is slow and has long pauses, while the second is fast."""
     script = table("n, epoch_ms(n)", 30_000, "keep = '1 second'") + """
         SELECT count(*) FROM a x JOIN a y ON x.n % 5 = y.n % 5 AND x.t - y.t = INTERVAL 0 SECOND
@@ -283,7 +283,7 @@ def test_the_last_window_of_a_key_is_written_last(tmp_path, query, values, rate)
 
 
 @pytest.mark.parametrize("value, rows", [("max(n)", 2100), ("median(n)", 50)])
-def test_sessions_that_close_together_are_written_by_their_end(tmp_path, value, rows):
+def test_sessions_that_close_together_are_written_in_order_of_their_end(tmp_path, value, rows):
     script = table("n, epoch_ms(n)", rows, "rows_per_second = 0").replace(
         "'t'", "'t - INTERVAL 1 DAY'")
     done = engine(tmp_path, script + KEYED + f"SELECT 0, {value} FROM "

@@ -77,7 +77,7 @@ def test_values_of_all_types_reach_python_and_come_back(tmp_path):
     assert rows(run(tmp_path, script)) == [(-1, [text for _, text in TYPES.values()]), (3333, 0)]
 
 
-def test_functions_take_batches_give_rows_and_aggregate(tmp_path):
+def test_batch_table_and_aggregate_functions_work(tmp_path):
     script = (NUMBERS.format(5000) + "-- CREATE FUNCTION no(x INT) RETURNS; '\n"
               + function("size(x BIGINT) RETURNS INT", "return [len(x)] * len(x)", "batch = true")
               + function("both_of(x BIGINT) RETURNS BIGINT[]", "yield from (x, -1)")
@@ -129,7 +129,7 @@ def test_a_function_may_use_its_result_again(tmp_path, kind, body, options):
     ("CREATE FUNCTION f(x INT) RETURNS INT LANGUAGE rust AS $$ $$;", "2:47: write CREATE FUNCTION"),
     (function("f(x BIGINT) RETURNS INT", "pass") + "SELECT g(1);", "job.sql:7:8: "),
 ], ids=lambda value: "" if "CREATE FUNCTION f" in value or "$$" in value else value[-20:])
-def test_a_mistake_is_named(tmp_path, definition, said):
+def test_an_error_in_a_function_is_reported_with_its_cause(tmp_path, definition, said):
     done = run(tmp_path, NUMBERS.format(5) + definition + "SELECT f(n) FROM t")
     assert done.returncode == 1 and re.search(said, done.stderr, re.DOTALL), done.stderr
 
@@ -213,7 +213,7 @@ def increase(row):
     return row
 
 
-def test_each_step_has_a_row_of_its_own(tmp_path):
+def test_each_step_gets_its_own_copy_of_a_row(tmp_path):
     stream = source(streams.Job("own"), tmp_path, "a", [1, 1])
     columns, fixed = {"v": int, "l": "BIGINT[]"}, {"v": 1, "l": [1]}
     twice = stream.flat_map(lambda row: [{"v": row["v"], "l": [1]}] * 2, columns)
@@ -222,7 +222,7 @@ def test_each_step_has_a_row_of_its_own(tmp_path):
     assert same.map(increase).collect(program=BINARY) == [{"v": 2, "l": [2]}] * 2
 
 
-def test_a_key_that_is_no_text_needs_its_kind(tmp_path):
+def test_a_key_that_is_not_a_string_needs_a_declared_type(tmp_path):
     stream = source(streams.Job("keys"), tmp_path, "a", [1, 4])
 
     def counts(**kind):
@@ -286,7 +286,7 @@ def factorial(n: int, unit=1) -> int:
     return n * factorial(n - 1) if n else unit
 
 
-def test_functions_take_along_what_they_use(tmp_path):
+def test_functions_are_shipped_with_their_dependencies(tmp_path):
     stream = source(streams.Job("closures"), tmp_path, "a", range(6))
     for step in (10, 100):
         stream = stream.map(lambda row, by=step: {**row, "k": row["k"] + by})
@@ -302,7 +302,7 @@ class Limit:
     most = 3
 
 
-def test_the_builder_refuses_what_it_cannot_copy(tmp_path):
+def test_the_builder_refuses_objects_that_it_cannot_serialize(tmp_path):
     stream = source(streams.Job("refused"), tmp_path, "a", range(6))
     with pytest.raises(ValueError, match="cannot be told apart"):
         stream.filter(lambda r: r["v"] > 1).filter(lambda r: r["v"] < 1).print()

@@ -88,7 +88,7 @@ def rows_in(path):
     return current_rows(text[:text.rfind("\n") + 1].splitlines())
 
 
-def test_recipes_are_live_and_right(tmp_path):
+def test_each_recipe_gives_correct_results_while_its_input_is_open(tmp_path):
     assert (len(COOKBOOK), len(ARROYO)) == (31, 30)
     recipes = {name: recipe for name, recipe in (COOKBOOK | ARROYO).items() if recipe}
     events = make_events()

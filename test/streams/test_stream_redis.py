@@ -143,7 +143,7 @@ def age_checkpoints(directory, days):
 
 
 @pytest.mark.parametrize("choice, days", [("write", 8), ("skip", None)])
-def test_a_queue_gets_no_rows_that_it_may_have_forgotten(tmp_path, cluster, client, choice, days):
+def test_rows_are_not_resent_after_deduplication_expired(tmp_path, cluster, client, choice, days):
     """A second queue simulates one whose deduplication record for the job has expired."""
     def run_job(options):
         return run(cluster, tmp_path, f"""
@@ -222,7 +222,7 @@ def test_cancel_prints_the_state_of_the_job(tmp_path, cluster):
     assert quorate(cluster, "cancel", "copy").stdout == "cancelled\n"
 
 
-def test_a_later_entry_does_not_hide_a_deleted_one_before_the_stop(tmp_path, cluster, client):
+def test_a_later_entry_does_not_hide_the_deletion_of_an_unread_entry(tmp_path, cluster, client):
     """The function runs between the first page of entries and the second."""
     ids = add(client, "in", [{"n": n} for n in range(20_000)])
     done = run(cluster, tmp_path, f"""
@@ -313,7 +313,7 @@ def test_large_entries_are_read_in_smaller_pages(tmp_path, cluster, client):
     ("CREATE TABLE a (n INT) WITH (connector = 'queue'); FROM a;"
      "CREATE TABLE b (n INT) WITH (connector = 'queue', queue = 'a'); FROM b",
      "reads the queue a")])
-def test_a_job_is_refused(tmp_path, cluster, client, script, said):
+def test_an_invalid_job_is_refused_with_a_reason(tmp_path, cluster, client, script, said):
     client.set("text", "x")
     done = run(cluster, tmp_path, script)
     assert done.returncode == 1 and said in done.stderr, done.stderr
@@ -325,7 +325,7 @@ def counting(queue, result, value="n"):
                INSERT INTO {result} SELECT 'all', count({value}) FROM e;"""
 
 
-def test_a_queue_has_one_reading_job(tmp_path, cluster, client):
+def test_only_one_job_may_read_a_queue(tmp_path, cluster, client):
     with Workers(cluster, tmp_path) as workers:
         workers.start("--slots", "2")
         submit(cluster, tmp_path, "a", counting("shared", "a"))

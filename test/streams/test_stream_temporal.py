@@ -55,7 +55,7 @@ def make_changes(directory, form="ms"):
     ("ms", f"JOIN {AS_OF} AND price >= o.id - o.id + 900", lambda price: (price or 0) >= 900),
     ("us", "ASOF LEFT JOIN prices p ON o.item = p.item AND o.t >= since", lambda price: True),
     ("ms", "LEFT JOIN prices for system_time as of t on o.item = prices.item", lambda price: True)])
-def test_an_event_gets_the_row_of_its_time(tmp_path, form, join, is_kept):
+def test_an_event_joins_the_row_version_that_was_valid_at_its_time(tmp_path, form, join, is_kept):
     expected = make_changes(tmp_path, form)
     found = rows(run(tmp_path, PRICES.format(DEBEZIUM.replace("'ms'", f"'{form}'"))
                      + ORDERS.format(0) + f"SELECT id, price FROM orders o {join};"))
@@ -87,7 +87,7 @@ def test_several_keys_can_match_as_of_a_time(tmp_path):
 
 
 @pytest.mark.parametrize("parallel", ["1", "2"])
-def test_versions_survive_kills_and_the_option_keep(tmp_path, parallel):
+def test_row_versions_survive_kills_and_the_keep_option(tmp_path, parallel):
     expected = make_changes(tmp_path)
     (tmp_path / "job.sql").write_text(
         PRICES.format(DEBEZIUM + ", keep = '1 second'") + ORDERS.format(2000) + f"""

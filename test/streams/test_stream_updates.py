@@ -40,7 +40,7 @@ def conversation(directory, script):
     assert job.returncode == 0
 
 
-def test_a_change_log_takes_a_row_back_before_it_writes_the_new_one(tmp_path):
+def test_a_change_log_retracts_a_row_before_it_writes_the_new_one(tmp_path):
     with conversation(tmp_path, ORDERS.format("") +
                       "SELECT who, max(n) AS n FROM orders GROUP BY who") as send:
         assert send(1, ("a", 1)) == ['{"who":"a","n":1}']
@@ -59,7 +59,7 @@ def test_a_table_with_a_key_gets_upserts_and_deletions(tmp_path):
         assert send(1, ("a", 5)) == ["a,6,true"]
 
 
-def test_a_row_that_reads_the_clock_is_taken_back_as_it_was_written(tmp_path):
+def test_a_row_that_reads_the_clock_is_retracted_as_it_was_written(tmp_path):
     with conversation(tmp_path, ORDERS.format("") +
                       "SELECT sum(n), now() FROM orders GROUP BY who") as send:
         lines = send(1, ("a", 1)) + send(2, ("a", 2))
@@ -100,7 +100,7 @@ def test_a_subquery_counts_a_row_once_when_its_key_comes_back_after_the_ttl(tmp_
         assert send(1, ("a", 2, 17)) == ['{"n":2,"zeros":3}']
 
 
-def test_a_row_without_a_partner_is_written_when_its_interval_is_over(tmp_path):
+def test_an_unmatched_row_is_written_when_its_join_interval_ends(tmp_path):
     with conversation(tmp_path, ORDERS.format("") + """
             SELECT who, p.n FROM (FROM orders WHERE n = 0) o LEFT JOIN
               (SELECT who AS payer, n, t FROM orders WHERE n > 0) p
@@ -110,7 +110,7 @@ def test_a_row_without_a_partner_is_written_when_its_interval_is_over(tmp_path):
         assert send(0, ("b", 8, 5)) == []  # late
 
 
-def test_values_of_all_kinds_come_back_from_the_state(tmp_path):
+def test_values_of_all_types_round_trip_through_the_state(tmp_path):
     values = ("[n, NULL], {'a': n || ' is a long enough text', 'b': [{'c': n}], 'd': NULL::INT}, "
               "MAP {n: 'x'}, [n, 1]::BIGINT[2], n / 3, n::DECIMAL(30, 2), to_days(n::INT), "
               "n::HUGEINT << 70, union_value(u := n), CASE WHEN n > 1 THEN {'e': [n]} END, "
@@ -142,7 +142,7 @@ def test_a_limit_ends_a_job_whose_input_has_no_end(tmp_path, threads):
     ("SELECT x.n FROM x JOIN x y USING (n)", [(0,), (1,)]),
     ("SELECT sum(n) FROM x", [(1,)]),
     ("SELECT count(*) FROM tumble(x, t, INTERVAL 1 DAY) GROUP BY window_end", [(2,)])])
-def test_a_limit_ends_the_input_of_the_clauses_behind_it(tmp_path, query, rows, threads):
+def test_a_limit_ends_the_input_of_downstream_clauses(tmp_path, query, rows, threads):
     script = ENDLESS.format(", watermark = 't', rows_per_second = 100")
     found = run(tmp_path, f"{script} WITH x AS (FROM a LIMIT 2) {query}", "--parallel", threads)
     assert found == rows if threads == "1" else len(found) == len(rows)
@@ -156,7 +156,7 @@ def test_a_limit_ends_the_input_of_the_clauses_behind_it(tmp_path, query, rows, 
     (f"SELECT n % 2, count(*) FROM {FIVE} GROUP BY window_end, n % 2, n % 3", False),
     (f"SELECT n % 2, median(n) FROM {FIVE} GROUP BY window_end, n % 2, n % 3", False),
     ("SELECT (n / 4)::BIGINT, count(*) FROM a GROUP BY n / 4", False)])
-def test_rows_that_come_together_need_different_keys(tmp_path, query, is_unique, rate):
+def test_result_rows_with_the_same_key_fail_the_job(tmp_path, query, is_unique, rate):
     done = engine(tmp_path, table(options=f"rows_per_second = {rate}") + KEYED +
                   f"INSERT INTO b {query}", "run")
     assert done.returncode == (0 if is_unique else 1), done.stderr
@@ -192,7 +192,7 @@ def test_a_busy_key_does_not_expire_between_two_windows(tmp_path, partition):
     ("SELECT median(n) FROM a GROUP BY n % 2, random() < 0.5", "in a subquery, and use its column"),
     ("CREATE TABLE c (k INT PRIMARY KEY) WITH (connector = 'stdin', changes = 'upsert');"
      "SELECT count(*) FROM c GROUP BY get_key(k::VARCHAR)", "updates of a changing table")])
-def test_a_key_must_be_there_to_expire_and_be_the_same_each_time(tmp_path, query, error):
+def test_state_ttl_needs_a_deterministic_key(tmp_path, query, error):
     done = engine(tmp_path, ENDLESS.format(", watermark = 't', state_ttl = '1 hour'") + query,
                   "validate")
     assert done.returncode == (1 if error else 0) and error in done.stderr, done.stderr
@@ -212,7 +212,7 @@ def test_a_key_must_be_there_to_expire_and_be_the_same_each_time(tmp_path, query
      "limit of 30 MB. The step 'group by n, count_star()' has the largest state"),
     ("SET memory_limit = '30MB'; SELECT x.n FROM a x JOIN a y ON x.n = -y.n - 1",
      "Join rows that are close in time with BETWEEN")])
-def test_a_job_says_what_is_wrong(tmp_path, script, error):
+def test_an_invalid_job_reports_the_reason(tmp_path, script, error):
     done = engine(tmp_path, ENDLESS.format("") + script, "run")
     assert done.returncode == 1 and error in done.stderr, done.stderr
 
@@ -226,7 +226,7 @@ def test_state_that_expires_stays_within_a_small_limit(tmp_path):
     assert done.returncode == 0, done.stderr
 
 
-def test_the_guide_says_what_becomes_of_each_form(tmp_path):
+def test_each_query_form_behaves_as_the_guide_says(tmp_path):
     page = (pathlib.Path(__file__).resolve().parents[2] / "docs/guide/streams.md").read_text()
     forms = re.findall(r"^\| .* \| `(.*)` \| (\w+) \|$", page[page.index("| form |"):], re.M)
     assert len(forms) > 30

@@ -78,7 +78,7 @@ def test_a_materialized_view_is_computed_once(tmp_path):
     ("CREATE MATERIALIZED VIEW v AS FROM e;", "no query reads the materialized view v"),
     ("CREATE MATERIALIZED VIEW v AS FROM e; INSERT INTO v FROM e;", "only its own query"),
     ("CREATE OR REPLACE MATERIALIZED VIEW v AS FROM e;", "syntax error")])
-def test_a_materialized_view_is_refused(tmp_path, script, said):
+def test_an_invalid_materialized_view_is_refused(tmp_path, script, said):
     done = run(tmp_path, EVENTS.format(0) + script)
     assert done.returncode == 1 and said in done.stderr, done.stderr
 
@@ -123,7 +123,7 @@ def test_a_function_that_cannot_run_on_a_stream_says_so(tmp_path, call, said):
     assert done.returncode == 1 and said in done.stderr, done.stderr
 
 
-def test_functions_that_look_up_the_catalogue(tmp_path):
+def test_functions_that_look_up_the_catalogue_run_on_a_stream(tmp_path):
     done = run(tmp_path, """CREATE TABLE e (l INT[]) WITH (connector = 'stdin');
         SELECT list_sort(l), list_reverse_sort(l), list_grade_up(l) FROM e;
         SELECT histogram(l[1])::VARCHAR FROM e;""", '{"l": [2, 3, 1]}')

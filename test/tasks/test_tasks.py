@@ -186,7 +186,7 @@ def test_events_resume_at_any_node(shared):
         client.close()
 
 
-def test_what_is_wrong_is_said_and_changes_nothing(shared):
+def test_an_invalid_request_is_refused_and_changes_nothing(shared):
     client = shared.running()[0].client(30)
     good = {"name": "a"}
     for tasks, said in (([5], "must be an object"), ([{}], "name"), ([{"name": ""}], "name"),
@@ -205,7 +205,7 @@ def test_what_is_wrong_is_said_and_changes_nothing(shared):
     client.close()
 
 
-def test_the_paths_of_older_coordinators(shared):
+def test_the_legacy_coordinator_routes_still_work(shared):
     client = shared.running()[0].client(30)
     worker = {"worker_id": "worker-1", "host": "h", "port": 9001, "capabilities": ["cuda"],
               "status": "idle"}

@@ -38,7 +38,7 @@ def wait_until(look, what, within=60.0):
         time.sleep(0.05)
 
 
-def test_a_command_behaves_as_if_it_ran_here(fleet, tmp_path):
+def test_a_remote_command_behaves_like_a_local_one(fleet, tmp_path):
     done = fleet.exec("--", "sh", "-c", "echo out $GREETING; echo err >&2; pwd; exit 7",
                       cwd=tmp_path, GREETING="hello")
     assert done.returncode == 7
@@ -47,7 +47,7 @@ def test_a_command_behaves_as_if_it_ran_here(fleet, tmp_path):
     assert fleet.exec("--", "sh", "-c", "kill -9 $$").returncode == 137
 
 
-def test_what_goes_wrong_has_a_message_and_a_code(fleet):
+def test_each_failure_has_a_message_and_an_exit_code(fleet):
     missing = fleet.exec("--", "no-such-program")
     assert missing.returncode == 127 and "cannot run no-such-program" in missing.stderr
     slow = fleet.exec("--time-limit", "300ms", "--", "sleep", "30")
@@ -57,7 +57,7 @@ def test_what_goes_wrong_has_a_message_and_a_code(fleet):
     assert "QUORATE_TOKEN" not in fleet.exec("--", "env", QUORATE_TOKEN="secret").stdout
 
 
-def test_a_command_gets_the_input_that_it_is_to_have(fleet):
+def test_a_remote_command_gets_the_intended_standard_input(fleet):
     def pipe(*words, data=b"a\xff\n"):
         return subprocess.run([BINARY, "exec", *words], input=data, capture_output=True,
                               env=fleet.environment, timeout=60, check=False)
@@ -141,7 +141,7 @@ def test_many_commands_share_the_workers(fleet):
     assert sorted(done.stdout.split(), key=int) == list(map(str, range(40)))
 
 
-def test_make_runs_its_commands_by_it(fleet, tmp_path):
+def test_make_runs_its_commands_through_quorate_exec(fleet, tmp_path):
     (tmp_path / "Makefile").write_text(
         "all: a b\n\tcat a b > $@\n"
         f"a b:\n\t{BINARY} exec -- sh -c 'echo $@ by $$QUORATE_WORKER > $@'\n"
@@ -153,7 +153,7 @@ def test_make_runs_its_commands_by_it(fleet, tmp_path):
 
 
 @pytest.mark.skipif(not shutil.which("ctest"), reason="there is no ctest")
-def test_ctest_starts_its_tests_by_it(fleet, tmp_path):
+def test_ctest_runs_its_tests_through_quorate_exec(fleet, tmp_path):
     launcher = f'"{BINARY}" "exec" "--"'
     (tmp_path / "CTestTestfile.cmake").write_text(
         f'add_test(good {launcher} "sh" "-c" "test $MODE = fast && echo fine")\n'
@@ -186,7 +186,7 @@ def nextest_program():
 
 
 @pytest.mark.soak
-def test_nextest_runs_its_tests_by_it(fleet, nextest, tmp_path):
+def test_nextest_runs_its_tests_through_quorate_exec(fleet, nextest, tmp_path):
     (tmp_path / "src").mkdir()
     (tmp_path / "Cargo.toml").write_text('[package]\nname = "sample"\nedition = "2021"\n')
     (tmp_path / "src/lib.rs").write_text("""
@@ -202,7 +202,7 @@ def test_nextest_runs_its_tests_by_it(fleet, nextest, tmp_path):
     assert "left: 1" in done.stderr and re.search("FAIL .*fails", done.stderr)
 
 
-def test_tasks_of_any_client(fleet, tmp_path):
+def test_workers_run_tasks_submitted_over_plain_http(fleet, tmp_path):
     """Uses the requests that the guide shows with curl."""
     tasks = [{"name": "1", "payload": json.dumps({"command": ["sh", "-c", "echo $0", "one"]})},
              {"name": "2", "payload": json.dumps({"command": "pwd && exit 3",
@@ -233,7 +233,7 @@ def test_a_cancelled_task_keeps_its_lock_until_its_process_has_ended(fleet, tmp_
         "cancelled", "passed"]
 
 
-def test_needs_are_kept(shared, tmp_path):
+def test_resource_requirements_of_tasks_are_respected(shared, tmp_path):
     with Fleet(shared, tmp_path, 1, "--cpu", "4", "--slots", "gpu=1", "--pool", "gpus") as fleet:
         mark = tmp_path / "busy"
         script = f"mkdir {mark} && sleep 0.3 && rmdir {mark}"
@@ -308,7 +308,7 @@ def test_idle_connections_do_not_keep_clients_from_the_output(shared, tmp_path):
     assert done.stdout.split() == [str(number) for number in range(1, 300_001)]
 
 
-def test_nothing_survives_a_killed_worker_and_its_task_runs_elsewhere(fleet, tmp_path):
+def test_a_killed_worker_leaves_no_process_and_its_task_runs_elsewhere(fleet, tmp_path):
     mark = f"{tmp_path}/life"
     # The script starts a process in its own session, so signals to the command's process group miss
     # it. The first command runs until its worker dies.
@@ -392,7 +392,7 @@ def test_a_result_survives_the_death_of_its_worker(shared, tmp_path):
         assert count.read_text() == "x\n", "it ran twice"
 
 
-def test_all_goes_on_without_the_only_node_that_was_given(cluster, tmp_path):
+def test_work_continues_when_the_only_seed_node_is_down(cluster, tmp_path):
     given, other, _ = cluster.nodes.values()
     fleet = Fleet(cluster, tmp_path, 1)
     command = fleet.workers[0].command

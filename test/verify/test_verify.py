@@ -146,7 +146,7 @@ def test_recorded_histories_pass(checker, recorded):
     ("lock:lock-0", repeat_a_token, "violated"),
     ("lock:lock-0", forget_a_holder, "violated"),
 ])
-def test_a_model_judges_a_planted_change(checker, recorded, name, plant, verdict):
+def test_a_tampered_history_gets_the_expected_verdict(checker, recorded, name, plant, verdict):
     operations = copy.deepcopy(recorded.histories[name])
     plant(operations)
     assert judge(checker, {name: operations}) == {name: verdict}
@@ -177,5 +177,5 @@ def session(name="ext4, uring", lost=0, missing=None, **changes):
     (session(workloads={}), 1, "FAILED"),
     (session(missing={"xfs": "no such file system"}), 1, "Incomplete"),
 ])
-def test_the_verdict_of_a_report(tested, control_lost, word):
+def test_the_verdict_depends_on_the_test_and_its_control_run(tested, control_lost, word):
     assert Report([tested, session(UNSYNCED, control_lost)]).verdict().startswith(f"**{word}:")

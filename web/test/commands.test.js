@@ -47,7 +47,7 @@ async function type(name, effect, { fields, input } = {}) {
 const open = (view) => page.goto(node.url + view)
 const send = (path, json) => node.ask(path, { json })
 
-test('keys', async () => {
+test('the commands that the console shows for keys work in a shell', async () => {
   await open('/ui/keys')
   cluster.shell(await commandOf('Put a key…', { Key: "it's/a b", Value: '{"n": 1}' }))
   await open(`/ui/keys?prefix=it&key=${encodeURIComponent("it's/a b")}`)
@@ -62,13 +62,13 @@ test('keys', async () => {
   await page.getByText('No key starts with').waitFor()
 })
 
-test('locks', async () => {
+test('the commands that the console shows for locks work in a shell', async () => {
   await send('/v1/locks/accounts/7/acquire', { owner: 'report 3', lease: '5m' })
   await open('/ui/locks/accounts/7')
   await type('Break…', 'Nobody holds this lock.')
 })
 
-test('queues', async () => {
+test('the commands that the console shows for queues work in a shell', async () => {
   await node.ask('/v1/queues/mails', { method: 'PUT', json: { deliveries_max: 1 } })
   await send('/v1/queues/mails/produce', { messages: [{ body: 'one' }, { body: 'two' }] })
   const fail = async () => {
@@ -88,7 +88,7 @@ test('queues', async () => {
   await type('Send a message…', "it's late", { fields: { Body: "it's late", Delay: '1h' } })
 })
 
-test('runs', async () => {
+test('the commands that the console shows for runs work in a shell', async () => {
   await send('/v1/runs/nightly/tasks', { last: true, tasks: [{ name: 'parser', payload: '{"command":"true"}' }] })
   await open('/ui/runs/nightly')
   await type('Cancel…', /^The run was cancelled after/)
@@ -96,7 +96,7 @@ test('runs', async () => {
   assert.match(cluster.shell(await commandOf('Retry…')), /^nightly-retry-\d+\n$/)
 })
 
-test('streams', async () => {
+test('the commands that the console shows for streams work in a shell', async () => {
   const worker = '/v1/stream-workers/host-1'
   await send('/v1/jobs/clicks/submit', { script: 'SELECT 1;' })
   const { jobs } = await send(`${worker}/take`, { lease: '5m' })
@@ -110,7 +110,7 @@ test('streams', async () => {
   await type('Remove…', 'There is no such job.')
 })
 
-test('nodes and groups', async () => {
+test('the commands that the console shows for nodes and groups work in a shell', async () => {
   await open('/ui/nodes')
   await type('Add a node…', '127.0.0.1:1', { fields: { 'Address between nodes': '127.0.0.1:1' } })
   cluster.shell(await commandOf('Rebalance…'))
@@ -120,7 +120,7 @@ test('nodes and groups', async () => {
   cluster.shell(await commandOf('Move leader…'))
 })
 
-test('users and tokens', async () => {
+test('the commands that the console shows for users and tokens work in a shell', async () => {
   await open('/ui/access')
   const row = (name) => page.locator('main tr', { hasText: name })
   cluster.shell(await commandOf('Add a user…', { Name: 'ada' }), 'a long password\n')
@@ -131,7 +131,7 @@ test('users and tokens', async () => {
   await row('ci').waitFor()
 })
 
-test('the line at the bottom prints what the page shows', async () => {
+test('the command in the footer prints the data of its view', async () => {
   await send('/v1/queues/jobs/produce', { messages: [{ body: 'one' }] })
   const views = {
     '/ui/keys': '', '/ui/locks': '', '/ui/queues': 'jobs', '/ui/queues/jobs': '1 waiting', '/ui/cache': '', '/ui/runs': 'nightly',

@@ -157,7 +157,7 @@ test('a view that waits for its data says so', async () => {
   await page.unrouteAll({ behavior: 'wait' })
 })
 
-test('keys: a tree by prefix, and an edit that nobody else gets in the way of', async () => {
+test('keys: are shown as a tree by prefix, and an edit detects concurrent writes', async () => {
   const items = Array.from({ length: 3000 }, (_, i) => ({ key: `user:${String(i).padStart(5, '0')}`, value: `{"id":${i}}` }))
   await node.ask('/v1/kv:put_many', { json: { items: [...items, { key: 'greeting', value: 'hello' }] } })
   await open('/ui/keys')
@@ -203,7 +203,7 @@ test('keys: a tree by prefix, and an edit that nobody else gets in the way of', 
   await page.getByText('No key starts with greet.').waitFor()
 })
 
-test('keys: each type of Redis, page by page, in another database', async () => {
+test('keys: each Redis type is shown page by page, also in another database', async () => {
   const numbers = Array.from({ length: 150 }, (_, i) => `n${i}`)
   const commands = [['RPUSH', 'list', ...numbers], ['SADD', 'set', 'red'], ['HSET', 'hash', 'name', 'Ada'], ['ZADD', 'zset', '1.5', 'ada'], ['XADD', 'stream', '7-1', 'to', 'Bob']]
   const body = commands.map((words) => `*${words.length}\r\n${words.map((word) => `$${word.length}\r\n${word}\r\n`).join('')}`).join('')
@@ -246,7 +246,7 @@ test('keys: the slowest commands of all nodes, the hottest and largest keys, and
   redis('CONFIG SET maxmemory-policy noeviction', 'FLUSHDB')
 })
 
-test('keys: put one, and delete all with a prefix', async () => {
+test('keys: a key can be put, and a prefix can be deleted', async () => {
   await open('/ui/keys')
   await button('Put a key…').click()
   const dialog = page.getByRole('dialog')
@@ -262,7 +262,7 @@ test('keys: put one, and delete all with a prefix', async () => {
   await dialog.getByText('1 key was deleted.').waitFor()
 })
 
-test('locks: who waits for whom, and a lock is broken', async () => {
+test('locks: holders and waiters are shown, and a lock can be force released', async () => {
   const take = (name, owner, more) => node.ask(`/v1/locks/${name}/acquire`, { json: { owner, lease: '5m', ...more } })
   await take('accounts/1', 'report-1')
   await node.ask('/v1/locks/accounts/1/release', { json: { owner: 'report-1' } })
@@ -333,7 +333,7 @@ test('queues: dead messages are seen, sent again and deleted', async () => {
   await row('2 dead messages in invoice.render').waitFor()
 })
 
-test('queues: dead messages are deleted alone', async () => {
+test('queues: purging dead messages keeps the other messages', async () => {
   await fillQueue('mails', ['broken', 'whole', 'sound'], 1)
   await open('/ui/queues/mails')
   await row('broken').waitFor()
@@ -373,7 +373,7 @@ test('queues: a message is sent, found and read whole, and the charts show it', 
   clearInterval(sending)
 })
 
-test('queues: the partitions of one, each with its leader', async () => {
+test('queues: each partition is shown with its leader', async () => {
   const queue = '/v1/queues/orders'
   await node.ask(queue, { method: 'PUT', json: { partitions: 3 } })
   await node.ask(`${queue}/produce`, { json: { messages: Array.from({ length: 30 }, (_, i) => ({ body: 'x', key: `customer-${i}` })) } })
@@ -407,7 +407,7 @@ test('cache: hit rates and states, by region and node', async () => {
   await eventually(async () => (await nodes.count()) === 3)
 })
 
-test('cache: the walk of one key through the MESI states', async () => {
+test('cache: a key is shown in each of its MESI states', async () => {
   const configure = (delay) => node.ask('/v1/caches/walk', { method: 'PUT', body: JSON.stringify({ write_back: delay }) })
   await configure('1h')
   await open('/ui/cache/walk')
@@ -465,7 +465,7 @@ test('runs: a timeline by worker, the output of what failed, and a run is cancel
   await phone.context().close()
 })
 
-test('runs: the tasks of a batch stand behind each other, and a label does not hide what failed', async () => {
+test('runs: the tasks of a batch are drawn in sequence, and labels hide no failure', async () => {
   const [pool, worker] = ['batches', '/v1/workers/build-3']
   const task = (name) => ({ name, family: 'web', payload: '{"command":"true"}', expected: '10ms' })
   const failing = 'a test whose name is too long for the place behind its bar'
@@ -633,7 +633,7 @@ test('streams: a step in Python shows its function, file and line', async () => 
   assert.equal(await page.locator('.flow .query .what').textContent(), 'shop_orders.py:12')
 })
 
-test('streams: of a long script, whole statements are shown', async () => {
+test('streams: a long script is shortened to whole statements', async () => {
   const table = (name) => `CREATE TABLE ${name} (\n  page VARCHAR,\n  title VARCHAR\n)\n  WITH (connector = 'kafka', brokers = 'x');\n`
   await node.ask('/v1/jobs/long/submit', { json: { script: `${['a', 'b', 'c'].map(table).join('')}\nINSERT INTO c\nSELECT * FROM a;` } })
   await open('/ui/streams/long')
@@ -642,7 +642,7 @@ test('streams: of a long script, whole statements are shown', async () => {
   assert.ok(steps.x < 300, 'its title stands on the left')
 })
 
-test('events on a phone: each is read whole, with its reason and its link', async () => {
+test('events: a phone shows each event in full, with its reason and its link', async () => {
   const phone = await openPage(browser, `${node.url}/ui/events`, { viewport: { width: 390, height: 844 } })
   const event = phone.locator('main tr', { hasText: 'Job wrong has failed' })
   await event.getByText('no such column: pge').filter({ visible: true }).waitFor()
@@ -667,7 +667,7 @@ test('groups: a leader is moved', async () => {
   await eventually(async () => (await node.ask('/cluster/status')).groups.find((each) => each.id === Number(id)).leader === Number(target))
 })
 
-test('nodes: one is announced and removed, and the groups are balanced', async () => {
+test('nodes: a node can be added and removed, and the groups can be balanced', async () => {
   await open('/ui/nodes')
   await button('Add a node…').click()
   await page.getByRole('dialog').getByLabel('Address between nodes').fill('127.0.0.1:1')
@@ -721,7 +721,7 @@ test('commands are copied, also where the browser gives no clipboard: without TL
   }
 })
 
-test('a leader is killed while the page is open', async () => {
+test('the open page stays up to date when a leader is killed', async () => {
   await open('/')
   await page.getByText('All 5 groups have a leader.').waitFor()
   const { groups } = await node.ask('/cluster/status')
@@ -735,7 +735,7 @@ test('a leader is killed while the page is open', async () => {
   await page.getByText(`Node ${victim.number} responds again`).waitFor({ timeout: 40_000 })
 })
 
-test('without a majority, views say that they are not up to date, and nothing that is not known', async () => {
+test('without a majority, views are marked as stale and show only known facts', async () => {
   await open('/ui/queues')
   await row('orders').waitFor()
   const groups = await openPage(browser, `${node.url}/ui/groups`)
@@ -760,7 +760,7 @@ test('without a majority, views say that they are not up to date, and nothing th
   await page.getByText('What you see is not up to date: ').waitFor({ state: 'detached' })
 })
 
-test('the node behind the page is killed: the data stay, and their age is told', async () => {
+test('the page keeps its data and shows their age when its node is killed', async () => {
   await open('/')
   await page.getByText('All 5 groups have a leader.').waitFor()
   await node.kill()

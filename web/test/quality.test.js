@@ -124,7 +124,7 @@ test('every view is accessible, in light, in dark and on a phone', async () => {
   assert.deepEqual(found, [])
 })
 
-test('without a token there is nothing to see, and with one what it may see', async () => {
+test('the console shows nothing without a token, and only permitted data with one', async () => {
   const node = cluster.nodes[0]
   await node.ask('/v1/kv/a', { method: 'PUT', body: '{"b":1}' })
   const { token } = await node.ask('/access/tokens', { json: { name: 'reader', grants: [{ service: 'kv', prefix: 'a', rights: ['read'] }] } })
@@ -148,7 +148,7 @@ test('without a token there is nothing to see, and with one what it may see', as
   assert.deepEqual(page.problems, [])
 })
 
-test('a token for some names: the page says what to type, and offers nothing that it may not do', async () => {
+test('a token for a prefix gets a hint about the prefix, and only permitted actions', async () => {
   const node = cluster.nodes[0]
   await node.ask('/v1/kv/app/one', { method: 'PUT', body: '1' })
   await node.ask('/v1/queues/app/jobs/produce', { json: { messages: [{ body: 'one' }] } })
