@@ -38,19 +38,28 @@ STANDARD_IN = {
     # An edge of the wait-for graph.
     "edge": re.compile(r"src/service/lock/|programs/sim/workloads/|.*/(busy_locks|limits)\."),
 }
-# A test is named by a sentence, and a mutant by its row in the simulator's table.
-NO_IDENTIFIERS = re.compile(r"^(?:TEST\w*|TYPED_TEST)\([^)]*\)|\bMUTANT\(\w+\)|^#.*", re.M)
+# A mutant is named by its row in the simulator's table.
+NO_IDENTIFIERS = re.compile(r"\bMUTANT\(\w+\)|^#.*", re.M)
 IDENTIFIER = re.compile(r"\b[A-Za-z_]\w*")
+TEST_NAME = re.compile(r"^(?:(?:TYPED_)?TEST\w*\(\w+,\s*| *(?:async )?def (?=test_))(\w+)", re.M)
+WITHOUT_SUBJECT = re.compile(r"(?:test_)?(?:what|whatever|who|whoever|whom|of)_")
 WITHOUT_OBJECT = re.compile(r"(?<!return)(?<!&&)(?<=[\w>&*]) (?:\w+::)?(?:take|settle)\(")
 CONDITIONAL_STATEMENT = re.compile(r"[?:]\s+void\((?!\)\), \.\.\.)")
 
 
 def check_file(file):
-    if not file.is_cpp:
-        return
-    code = NO_IDENTIFIERS.sub(lambda match: "\n" * match.group().count("\n"),
-                              cpp.without_comments(file.text))
-    for name in set(IDENTIFIER.findall(code)):
+    if file.is_cpp:
+        code = NO_IDENTIFIERS.sub("", cpp.without_comments(file.text))
+        yield from _check_retired_words(file, code, IDENTIFIER)
+        yield from _check_test_subjects(file, code)
+        yield from _check_constructs(file, code)
+    elif file.suffix == ".py":
+        yield from _check_retired_words(file, file.text, TEST_NAME)
+        yield from _check_test_subjects(file, file.text)
+
+
+def _check_retired_words(file, code, pattern):
+    for name in set(pattern.findall(code)):
         for word in _retired_words(name):
             exempt = STANDARD_IN.get(word.removesuffix("s"))
             if exempt and exempt.match(file.path):
@@ -58,6 +67,16 @@ def check_file(file):
             at = re.search(rf"\b{name}\b", code).start()
             yield file.finding(code.count("\n", 0, at) + 1, "words",
                                f'{name}: instead of "{word}", say {INSTEAD[word]}')
+
+
+def _check_test_subjects(file, code):
+    for match in TEST_NAME.finditer(code):
+        if WITHOUT_SUBJECT.match(match.group(1)):
+            yield file.finding(code.count("\n", 0, match.start()) + 1, "words",
+                               f"{match.group(1)}: begin with the subject of the test")
+
+
+def _check_constructs(file, code):
     for pattern, advice in ((WITHOUT_OBJECT, "say what the function does, and to what"),
                             (CONDITIONAL_STATEMENT, "use if, not ?:, for a statement")):
         for match in pattern.finditer(code):
