@@ -38,7 +38,9 @@ TEST(hosts, only_configured_names_and_names_safe_from_dns_rebinding_are_accepted
   }
 }
 
-TEST(hosts, a_wildcard_accepts_every_host_name) { EXPECT_TRUE(Hosts({"*"}).takes("evil.example:8001")); }
+TEST(hosts, a_wildcard_accepts_every_host_name) {
+  EXPECT_TRUE(Hosts({"*"}).takes("evil.example:8001"));
+}
 
 }  // namespace
 }  // namespace quorate::http

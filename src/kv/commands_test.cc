@@ -132,7 +132,9 @@ TEST(kv_codec, queries_round_trip_and_truncation_is_detected) {
   expect_verbs_to_come_back(queries());
 }
 
-TEST(kv_codec, responses_round_trip_and_truncation_is_detected) { expect_answers_to_come_back(answers()); }
+TEST(kv_codec, responses_round_trip_and_truncation_is_detected) {
+  expect_answers_to_come_back(answers());
+}
 
 template <class T>
 std::string bytes_of(const T& value) {

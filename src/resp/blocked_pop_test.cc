@@ -69,7 +69,7 @@ TEST_F(BlockedPopTest, a_blocked_pop_times_out) {
   EXPECT_EQ(reply_, "*-1\r\n");
 }
 
-TEST_F(BlockedPopTest, a_pop_in_flight_takes_precedence_over_the_timeout) {
+TEST_F(BlockedPopTest, a_pop_in_flight_takes_precedence_over_an_unblock) {
   const auto pop = blpop();
   push();
   groups_.holds = true;

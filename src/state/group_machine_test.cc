@@ -163,7 +163,9 @@ TEST_F(EntryBudget, all_services_together_have_a_limit_too) {
   EXPECT_EQ(apply("KKKKKQQlKlkc"), "KKKKKQQlK-kc");
 }
 
-TEST_F(EntryBudget, queries_during_a_yield_do_not_count_against_the_budget) { EXPECT_EQ(apply("lllll"), "lllll"); }
+TEST_F(EntryBudget, queries_during_a_yield_do_not_count_against_the_budget) {
+  EXPECT_EQ(apply("lllll"), "lllll");
+}
 
 TEST_F(EntryBudget, a_budget_refusal_is_not_stored_and_does_not_hide_a_stored_response) {
   const CommandKey key = CommandKey::of("key");

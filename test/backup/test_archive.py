@@ -128,8 +128,7 @@ def last_writes(http):
     write(http, "PUT", "/v1/kv/k3", content=b"the last")
 
 
-def test_point_in_time_restore_survives_archiver_and_leader_kills(source, directory,
-                                                                       tmp_path):
+def test_point_in_time_restore_survives_archiver_and_leader_kills(source, directory, tmp_path):
     archive = tmp_path / "archive"
     with http_to(source) as http:
         first_writes(http)
@@ -449,8 +448,7 @@ def test_damage_is_reported_and_fails_the_restores_that_it_affects(source, direc
     assert restored(f"{directory}/again", archive)["default"] == {"a": ("3", True)}
 
 
-def test_an_archive_refuses_a_second_archiver_and_a_second_cluster(source, directory,
-                                                                           tmp_path):
+def test_an_archive_refuses_a_second_archiver_and_a_second_cluster(source, directory, tmp_path):
     archive = tmp_path / "archive"
     with http_to(source) as http:
         first_writes(http)

@@ -103,7 +103,7 @@ def test_the_worker_example_processes_messages_and_reports_failures(shared):
         assert (stats["waiting"] + stats["delayed"], stats["in_flight"]) == (1, 0)
 
 
-def test_cron(shared):
+def test_the_cron_example_fails_over_when_its_leader_is_killed(shared):
     """Runs two instances. One leads, and the other takes over when the leader is killed."""
     first = start(shared, "cron.py", "0.1")
     assert [first.stdout.readline() for _ in range(3)][2] == "report 1\n"

@@ -459,7 +459,7 @@ def test_a_node_stays_ready_after_a_wait_for_a_lock_has_timed_out(directory, kee
 @pytest.mark.parametrize("role, scripts", [("writer", "different"), ("writer", "equal"),
                                            ("reader", "different")])
 def test_script_timeouts_make_a_node_unready_only_for_writers(directory, tmp_path, keep, role,
-                                                                  scripts):
+                                                              scripts):
     with Cluster(directory, count=1, settings={**STEADY, **secured(tmp_path)}) as cluster:
         node = cluster.nodes[1]
         node.start()

@@ -200,7 +200,7 @@ def test_a_node_that_has_joined_knows_its_cluster_when_it_starts_again(directory
         keep(cluster)
 
 
-def test_a_removed_node_logs_its_removal_and_exits(cluster):
+def test_a_removed_node_reports_its_removal_and_exits(cluster):
     node = cluster.join(4)
     cluster.wait_healthy()
     ask(cluster, "DELETE", "/cluster/nodes/4")

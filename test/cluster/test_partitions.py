@@ -209,7 +209,7 @@ def stamps_of(seen):
 
 @pytest.mark.parametrize("leads", [True, False])
 def test_a_partitioned_lock_holder_stops_before_the_next_holder_starts(cluster, network, leads,
-                                                                          tmp_path):
+                                                                       tmp_path):
     """The lock holder and the only node that it knows are partitioned from the others."""
     seen = pathlib.Path(tmp_path) / "seen"
     client = cluster.nodes[1].client(10)

@@ -146,8 +146,7 @@ def test_a_node_that_began_alone_is_rebuilt_by_those_that_joined_later(directory
     pytest.param(200_000, {"storage.snapshot_log_bytes": "1MiB",
                            "storage.snapshot_state_percent": 10}, id="short_log"),
     pytest.param(2_000_000, {}, id="defaults", marks=pytest.mark.soak)])
-def test_many_small_commands_trigger_a_snapshot_before_replay_gets_slow(directory, count,
-                                                                        settings):
+def test_many_small_commands_trigger_a_snapshot_before_replay_gets_slow(directory, count, settings):
     """Two million small commands are below the log size that otherwise triggers a snapshot."""
     with Cluster(directory, count=1, settings=settings) as cluster:
         cluster.start()

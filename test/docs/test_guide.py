@@ -100,7 +100,7 @@ def test_the_python_examples_for_the_cache_work(shared, capsys):
     assert names["user"] == b"read from the database"
 
 
-def test_tasks_from_python(shared, tmp_path, capsys):
+def test_the_python_examples_for_tasks_work(shared, tmp_path, capsys):
     with Fleet(shared, tmp_path, 1):
         exec(at(shared, blocks("python", "tasks")[0]), {})  # pylint: disable=exec-used
     lines = capsys.readouterr().out.splitlines()

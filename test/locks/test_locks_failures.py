@@ -388,8 +388,7 @@ done
 """
 
 
-def test_a_command_is_killed_if_the_cluster_is_down_for_longer_than_the_lease(
-        cluster, tmp_path):
+def test_a_command_is_killed_if_the_cluster_is_down_for_longer_than_the_lease(cluster, tmp_path):
     beat, script = tmp_path / "beat", tmp_path / "job.sh"
     worker = tmp_path / "worker.sh"
     worker.write_text(WORKER.format(beat=beat))

@@ -65,7 +65,7 @@ def test_each_benchmark_runs_at_its_smallest_size(directory):
 @pytest.mark.parametrize("response, complaint", [
     (b"-ERR no room", "SET got an unexpected response: -ERR no room"),
     (b"+OK", "0 values read back, but 50 were expected")], ids=["error", "nothing_stored"])
-def test_a_row_that_measures_nothing_fails_the_run(directory, response, complaint):
+def test_a_benchmark_that_measures_nothing_fails_the_run(directory, response, complaint):
     server = pathlib.Path(directory, "redis-server")
     server.write_text(FALSE_REDIS.format(python=sys.executable, response=response))
     server.chmod(0o755)

@@ -93,7 +93,7 @@ def test_a_failed_task_is_retried_up_to_its_limit(shared, tmp_path):
         assert (tmp_path / "y").read_text() == "try\n" * 4
 
 
-def test_asyncio(shared, workers):
+def test_the_async_client_submits_awaits_and_cancels_runs(shared, workers):
     async def work():
         async with aio.Tasks(nodes_of(shared), timeout=60) as tasks:
             run = tasks.run("aio")
@@ -263,7 +263,7 @@ def test_killed_leaders_and_workers_lose_no_task(cluster, directory, rounds):
     assert audit.returncode == 0 and f"{count} submitted, {count} counted once" in audit.stdout
 
 
-def test_a_worker_that_slept_does_not_count_twice(cluster, directory):
+def test_the_task_of_a_paused_worker_does_not_count_twice(cluster, directory):
     calls, ends = pathlib.Path(directory, "calls"), pathlib.Path(directory, "ends")
     with Fleet(cluster, directory, 1) as fleet, tasks_of(cluster) as tasks:
         run, first = tasks.run("slept"), fleet.workers[0].process

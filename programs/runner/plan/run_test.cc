@@ -160,7 +160,7 @@ TEST(run, a_program_that_fails_after_its_tests_have_passed_is_not_green) {
   EXPECT_EQ(verdicts(run), "a failed");
 }
 
-TEST(run, retries_run_in_isolation_and_distinguish_flaky_from_failed_tests) {
+TEST(run, retries_distinguish_flaky_from_failed_tests) {
   runner::Run run({1, 2, 0, {}}, {});
   add_program(run, kNames, false);
   Player machine(run);

@@ -92,11 +92,17 @@ std::vector<Answer> answers() {
       Graph{{{kWho, Ticket(2), end, {{"x", 0, 0, {{"p", 0}}}, {"s", 1, 2, {{"q", 2}}}}}}, true}};
 }
 
-TEST(lock_codec, commands_round_trip_and_truncation_is_detected) { expect_verbs_to_come_back(commands()); }
+TEST(lock_codec, commands_round_trip_and_truncation_is_detected) {
+  expect_verbs_to_come_back(commands());
+}
 
-TEST(lock_codec, queries_round_trip_and_truncation_is_detected) { expect_verbs_to_come_back(queries()); }
+TEST(lock_codec, queries_round_trip_and_truncation_is_detected) {
+  expect_verbs_to_come_back(queries());
+}
 
-TEST(lock_codec, responses_round_trip_and_truncation_is_detected) { expect_answers_to_come_back(answers()); }
+TEST(lock_codec, responses_round_trip_and_truncation_is_detected) {
+  expect_answers_to_come_back(answers());
+}
 
 TEST(lock_codec, every_field_is_encoded) {
   expect_all_fields<Command>();

@@ -214,7 +214,7 @@ TEST_F(TaskLimitsTest, the_cost_of_a_lease_request_does_not_grow_with_the_used_s
 
 // A replica restored from a snapshot must count the same followers against the limit. The invariant
 // check compares the two counts.
-TEST_F(TaskLimitsTest, dependents_of_a_failed_task_are_still_counted_after_a_restart) {
+TEST_F(TaskLimitsTest, dependents_of_a_cancelled_task_are_counted_after_a_restart) {
   ASSERT_TRUE(apply(Submit{.run = "r", .tasks = {{.name = "long"}, {.name = "fails"}}}).ok());
   const Submit::Task follower = {
       .name = "t", .after = {TaskNumber(1)}, .after_success = {TaskNumber(2)}};
