@@ -16,6 +16,8 @@ TABLE = """# Architecture
 | `base`, `raft`, `service/*` | | | | pure |
 | `env`, `testing`, `clients/include/quorate` | | | | |
 | `node` | env, raft, service/* | | | |
+| `node/storage` | | | | part |
+| `node/request` | node/storage | | | part |
 | `service/*/api` | .., env | node | boost | cold |
 """
 HEADER = LICENCE + "// A thing.\n#pragma once\n\n"
@@ -32,6 +34,10 @@ CLEAN = {
                                       "#include \"testing/script.h\"\n\n"
                                       "TEST(log, a_gap_is_refused) { check(); }\n",
     "src/node/node.cc": LICENCE + "#include \"raft/log.h\"\n#include \"service/kv/state.h\"\n",
+    "src/node/placement.cc": LICENCE + '#include "node/request/pacer.h"\n',
+    "src/node/request/pacer.h": HEADER + '#include "node/storage/log.h"\n#include "raft/log.h"\n',
+    "src/node/storage/log_test.cc": LICENCE + '#include "node/node.h"\n',
+    "src/service/kv/api/http_test.cc": LICENCE + '#include "node/request/pacer.h"\n',
     "src/service/kv/state.h": HEADER + "#include \"base/ids.h\"\n",
     "src/testing/script.h": HEADER,
 }
@@ -94,6 +100,15 @@ FAULTS = [
     ("a subfolder has the row of its parent", "src/raft/votes/count.cc",
      LICENCE + '#include "env/clock.h"\n',
      "src/raft/votes/count.cc:2: raft/votes may not include env (\"env/clock.h\") [layers]"),
+    ("a part includes a higher part", "src/node/storage/log.cc",
+     LICENCE + '#include "node/request/pacer.h"\n',
+     "src/node/storage/log.cc:2: node/storage may not include node/request "
+     "(\"node/request/pacer.h\") [layers]"),
+    ("a part includes its parent", "src/node/storage/log.cc", LICENCE + '#include "node/node.h"\n',
+     "src/node/storage/log.cc:2: node/storage may not include node (\"node/node.h\") [layers]"),
+    ("a lower layer includes a part", "src/raft/votes.cc",
+     LICENCE + '#include "node/storage/log.h"\n',
+     "src/raft/votes.cc:2: raft may not include node/storage (\"node/storage/log.h\") [layers]"),
     ("no layer table", "ARCHITECTURE.md", "# Architecture\n",
      "ARCHITECTURE.md:1: the layer table is missing [layers]"),
     ("two rows for one folder", "ARCHITECTURE.md", TABLE + "| `raft` | env | | | pure |\n",

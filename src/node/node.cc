@@ -140,7 +140,7 @@ std::unique_ptr<Group> Node::make_group(GroupId id, uint64_t birth, const raft::
                        .log = {context_, storage_, outboxes_, flushes_},
                        .turns = turns_,
                        .peers = peers_,
-                       .requests = requests_,
+                       .router = requests_,
                        .make_gate = [this](Group& group) { return cache_.make_gate(group); }};
   return std::make_unique<Group>(id, birth, options, std::move(state), std::move(wiring));
 }

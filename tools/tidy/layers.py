@@ -2,6 +2,7 @@
 """Checks each #include against the layer table of ARCHITECTURE.md.
 
 A layer is a folder with a row in the table, plus its subfolders that have no row of their own.
+A row of the kind "part" orders the subfolders within one layer.
 cmake/layers.cmake reads the same table.
 """
 import dataclasses
@@ -20,6 +21,7 @@ class Row:
     may_include: list
     tests_also: list
     pure: bool
+    is_part: bool
     line: int
 
 
@@ -37,7 +39,8 @@ class Table:
             elif not line.startswith("|"):
                 inside = False
             elif inside and not line.startswith("|---"):
-                self._add(cells[0], Row(cells[1], cells[2], "pure" in cells[4], number))
+                row = Row(cells[1], cells[2], "pure" in cells[4], "part" in cells[4], number)
+                self._add(cells[0], row)
         if not self.rows:
             self.findings.append(Finding(TABLE_FILE, 1, "layers", "the layer table is missing"))
 
@@ -59,10 +62,18 @@ class Table:
     def allows(self, source, target, in_test):
         layer, row = self.find(source)
         other, _ = self.find(target)
+        if in_test or not row.is_part or self._whole_of(layer) != self._whole_of(other):
+            layer, other = self._whole_of(layer), self._whole_of(other)
+            _, row = self.find(layer)
         allowed = [layer, "base"] + row.may_include
         allowed += ["testing"] + row.tests_also if in_test else []
         allowed += [layer.rpartition("/")[0]] if ".." in allowed else []
         return other is not None and (other in allowed or _pattern_of(other) in allowed)
+
+    def _whole_of(self, layer):
+        """Returns the parent of a part, and any other layer unchanged."""
+        _, row = self.find(layer)
+        return layer.rpartition("/")[0] if row and row.is_part else layer
 
 
 def _pattern_of(folder):

@@ -30,20 +30,10 @@
 #include "coherence/home_store.h"
 #include "coherence/messages.h"
 #include "coherence/state.h"
+#include "node/serving/cache_gate.h"
 #include "state/proposer.h"
 
 namespace quorate::node {
-
-// A request (coherence::HomeRequest) for a cache value that is not in the Raft log and exists only
-// in the memory of the group's leader.
-struct HomeCall {
-  GroupId group;
-  std::string body;
-  bool changes = false;  // false for a read, whose response starts with a coherence::Fill
-  Instant deadline;
-  NodeId keeper;  // for a read: the node that may cache the response
-  state::Done done;
-};
 
 // The interface through which Caching (this node's part of the cache protocol, caching.h) calls its
 // node. NodeCache and tests implement it.

@@ -34,7 +34,8 @@ class GroupGate final : public CacheGate {
   bool take_waiting() override { return std::exchange(term_.is_waited_for, false); }
   void write_fill(const WaitingRead& read, Stamp time, std::string& answer) override;
   void forbid_caching(WaitingRead& read) override;
-  bool serve_from_memory(Forwarded& request) override;
+  bool is_caching_on() const override { return caching_.is_on(); }
+  void serve_from_memory(HomeCall call) override { caching_.handle_call(std::move(call)); }
   void restart(Instant now) override;
   void close(Instant now) override { caching_.restart(group_.id(), Term(), now); }
   Result<bool> prepare_transfer(NodeId target, Instant now) override;
@@ -210,17 +211,6 @@ void GroupGate::forbid_caching(WaitingRead& read) {
   if (!read.keeper.none()) {
     read.done = Caching::without_keeping(std::move(read.done));
   }
-}
-
-bool GroupGate::serve_from_memory(Forwarded& request) {
-  if (!caching_.is_on()) {
-    return false;
-  }
-  caching_.handle_call({request.group, std::move(request.body),
-                        request.kind == ForwardKind::kChange, request.deadline,
-                        request.asked_by.none() ? context_.options.id : request.asked_by,
-                        std::move(request.done)});
-  return true;
 }
 
 Result<bool> GroupGate::prepare_transfer(NodeId target, Instant now) {

@@ -6,7 +6,6 @@
 
 #include "base/assert.h"
 #include "base/codec.h"
-#include "node/request/requests.h"
 #include "node/storage/storage.h"
 
 namespace quorate::node {
@@ -49,18 +48,18 @@ Group::Group(GroupId id, uint64_t birth, const raft::Options& options, ReplicaSt
       owner_(wiring.owner),
       turns_(wiring.turns),
       storage_(wiring.log.storage),
-      requests_(wiring.requests),
+      router_(wiring.router),
       log_(id, birth, options, std::move(state.log), wiring.log),
       state_(id, context_, std::move(state.machine), {log_.raft().applied(), state.stamp}),
       guard_(id, context_, log_.raft().last_index()),
       gate_(wiring.make_gate(*this)),
       expiry_(state_),
-      queries_(context_, requests_, {{turns_, *this}, log_, state_, *gate_}),
-      writes_(context_, wiring.peers, requests_, {{turns_, *this}, log_, state_, *gate_, queries_}),
+      queries_(context_, router_, {*this, log_, state_, *gate_}),
+      writes_(context_, wiring.peers, router_, {*this, log_, state_, *gate_, queries_}),
       state_check_(log_.commit()),
-      taker_({context_, storage_, {turns_, *this}, log_, state_}, sender_),
-      sender_({context_, storage_, {turns_, *this}, log_, state_}, taker_),
-      installer_({context_, storage_, {turns_, *this}, log_, state_}, taker_, *this) {
+      taker_({context_, storage_, *this, log_, state_}, sender_),
+      sender_({context_, storage_, *this, log_, state_}, taker_),
+      installer_({context_, storage_, *this, log_, state_}, taker_, *this) {
   state_.slices().report_to(guard_.mark());
 }
 
@@ -90,7 +89,7 @@ void Group::step(const raft::SingleAppend& append, NodeId from, Instant now) {
     return step_from(from, raft::to_message(append), now);
   }
   if (applied() < log_.commit() || !gets_ticks()) {
-    turns_.mark_dirty(*this);
+    mark_dirty();
   }
 }
 
@@ -112,7 +111,7 @@ void Group::on_persisted(const raft::PersistPoint& point, std::span<const raft::
 // the message may have made the group active.
 void Group::after_step() {
   if (raft().has_ready() || !gets_ticks()) {
-    turns_.mark_dirty(*this);
+    mark_dirty();
   }
 }
 
@@ -162,7 +161,7 @@ void Group::heartbeat(WaitingRead beat) {
 Status Group::propose_config(const raft::ConfigChange& change) {
   const Instant now = context_.clock.now();
   const Result<Index> proposed = log_.raft().propose_config(change, state_.leader_time(now), now);
-  turns_.mark_dirty(*this);
+  mark_dirty();
   return proposed;
 }
 
@@ -171,25 +170,25 @@ Status Group::transfer(NodeId target) {
   if (is_ready.ok() && *is_ready) {
     return transfer_at_once(target);
   }
-  turns_.mark_dirty(*this);
+  mark_dirty();
   return is_ready.status();
 }
 
 Status Group::transfer_at_once(NodeId target) {
   gate_->on_transfer();
   const Status status = log_.raft().transfer_leadership(target, context_.clock.now());
-  turns_.mark_dirty(*this);
+  mark_dirty();
   return status;
 }
 
 void Group::wake(Instant now) {
   log_.raft().wake(now);
-  turns_.mark_dirty(*this);
+  mark_dirty();
 }
 
 void Group::request_snapshot() {
   taker_.request();
-  turns_.mark_dirty(*this);
+  mark_dirty();
 }
 
 bool Group::start_snapshot() {
@@ -201,7 +200,7 @@ bool Group::start_snapshot() {
 
 void Group::go_on() {
   if (gate_->take_waiting()) {
-    turns_.mark_dirty(*this);
+    mark_dirty();
   }
 }
 
@@ -211,7 +210,7 @@ void Group::on_link(NodeId peer, bool up, Instant now) {
     sender_.drop(peer);
   }
   if (raft().has_ready()) {
-    turns_.mark_dirty(*this);
+    mark_dirty();
   }
 }
 
@@ -229,7 +228,7 @@ void Group::tick(Instant now) {
   ticked_at_ = now;
   if (raft().deadline() <= now) {
     log_.raft().tick(now);
-    turns_.mark_dirty(*this);
+    mark_dirty();
   }
   if (queries_.pending() != 0) {
     queries_.tick(now);
@@ -238,7 +237,7 @@ void Group::tick(Instant now) {
     writes_.sweep(now);
   }
   if (writes_.is_throttled()) {
-    turns_.mark_dirty(*this);
+    mark_dirty();
   }
   go_on();  // a cache lease may have expired
   gate_->tick(now);
@@ -247,7 +246,7 @@ void Group::tick(Instant now) {
   }
   expiry_.leases().listen(now);
   if (leads() && expiry_.is_due(now)) {
-    turns_.mark_dirty(*this);
+    mark_dirty();
   }
   taker_.tick(now);
   if (state_.is_between_entries() && wants_compaction()) {
@@ -313,7 +312,7 @@ void Group::handle(raft::Ready& ready, Instant now) {
   }
   if (!ready.log_reads.empty()) {
     log_.add_reads(ready.log_reads);
-    turns_.mark_dirty(*this);
+    mark_dirty();
   }
   for (const raft::SnapshotRead& read : ready.snapshot_reads) {
     sender_.serve(read, now);
@@ -662,7 +661,7 @@ void Group::halt(const std::string& why) {
   writes_.proposals().finish();
   log_.raft().retire(context_.clock.now());
   for (WaitingRead& read : queries_.take_all_to_forward()) {
-    requests_.hand_on(id(), std::move(read));
+    router_.hand_on(id(), std::move(read));
   }
   owner_.on_halted(id(), why);
 }

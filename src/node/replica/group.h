@@ -24,11 +24,13 @@
 #include "base/ids.h"
 #include "base/status.h"
 #include "node/replica/snapshots.h"
+#include "node/replica/turns.h"
 #include "node/runtime/crash_guard.h"
 #include "node/runtime/ticks.h"
 #include "node/serving/cache_gate.h"
 #include "node/serving/expiry.h"
 #include "node/serving/queries.h"
+#include "node/serving/upcalls.h"
 #include "node/serving/writes.h"
 #include "node/storage/group_log.h"
 #include "node/storage/group_state.h"
@@ -134,7 +136,7 @@ struct ReplicaState {
   Stamp stamp;
 };
 
-class Group final : public Ticked, private SnapshotInstaller::Owner {
+class Group final : public Ticked, private GroupTurn, private SnapshotInstaller::Owner {
  public:
   // Receives the events that concern more than this group.
   class Owner {
@@ -155,7 +157,7 @@ class Group final : public Ticked, private SnapshotInstaller::Owner {
     GroupLog::Parts log;
     Turns& turns;
     const Peers& peers;
-    Requests& requests;
+    RequestRouter& router;
     UniqueFunction<std::unique_ptr<CacheGate>(Group&)> make_gate;
   };
 
@@ -250,6 +252,11 @@ class Group final : public Ticked, private SnapshotInstaller::Owner {
   [[nodiscard]] std::optional<PausedCommand> paused_command() const;
 
  private:
+  // The implementation of GroupTurn.
+  void mark_dirty() override { turns_.mark_dirty(*this); }
+  [[nodiscard]] bool hold() override { return turns_.hold(*this); }
+  [[nodiscard]] Rounds& rounds() override { return turns_.rounds(); }
+
   void step_from(NodeId from, raft::Message message, Instant now);
   void after_step();
   [[nodiscard]] bool wants_compaction() const;
@@ -274,7 +281,7 @@ class Group final : public Ticked, private SnapshotInstaller::Owner {
   Owner& owner_;
   Turns& turns_;
   Storage& storage_;
-  Requests& requests_;
+  RequestRouter& router_;
   GroupLog log_;
   GroupState state_;
   CrashGuard guard_;

@@ -6,7 +6,6 @@
 
 #include "base/codec.h"
 #include "base/mutant.h"
-#include "node/replica/turns.h"
 #include "node/storage/storage.h"
 #include "raft/config_change.h"
 

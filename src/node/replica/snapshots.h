@@ -16,7 +16,7 @@
 
 #include "base/ids.h"
 #include "base/lifetime.h"
-#include "node/replica/turns.h"
+#include "node/serving/upcalls.h"
 #include "node/storage/group_log.h"
 #include "node/storage/group_state.h"
 #include "raft/ready.h"
@@ -32,13 +32,13 @@ class Storage;
 // to the node and the group.
 class SnapshotJob {
  public:
-  SnapshotJob(Context& context, Storage& storage, GroupTurn turn, GroupLog& log, GroupState& state)
+  SnapshotJob(Context& context, Storage& storage, GroupTurn& turn, GroupLog& log, GroupState& state)
       : context_(context), storage_(storage), turn_(turn), log_(log), state_(state) {}
 
  protected:
   Context& context_;
   Storage& storage_;
-  GroupTurn turn_;
+  GroupTurn& turn_;
   GroupLog& log_;
   GroupState& state_;
 };

@@ -17,11 +17,6 @@
 // call forget(). The loops over groups in this class therefore recheck their list after a callback.
 #pragma once
 
-#include <algorithm>
-#include <array>
-#include <cstdint>
-#include <iterator>
-#include <optional>
 #include <utility>
 #include <vector>
 
@@ -32,121 +27,11 @@
 #include "base/time.h"
 #include "node/runtime/context.h"
 #include "node/runtime/ticks.h"
-#include "raft/message.h"
-#include "raft/node.h"
-#include "raft/ready.h"
+#include "node/serving/rounds.h"
+#include "node/storage/flushes.h"
 #include "state/proposer.h"
 
 namespace quorate::node {
-
-// Flushes: the groups and messages that wait until the log is durable.
-//
-//   add() --> waits for the next flush --> begin() --> covered() --> the disk --> end(), clear()
-//
-// One flush runs at a time. It covers only what was added before it began, because later entries
-// are not part of its write. The class is pure: the caller passes in the time.
-
-class Flushes {
- public:
-  // The longest time that proposals wait for the current flush to end, to form a larger batch
-  // (group commit). The wait is limited so that a slow disk on the leader does not block writes: a
-  // majority of followers can make an entry durable without the leader's disk.
-  static constexpr Duration kWorthWaiting = Duration::millis(100);
-  // A disk that has not finished a flush after this time counts as hung.
-  static constexpr Duration kHangs = Duration::seconds(1);
-
-  struct Waiting {
-    GroupId group;
-    uint64_t birth = 0;  // identifies the replica, in case it is replaced during the flush
-    raft::PersistPoint point = {};
-    NodeId leader = {};  // the node that gets `answer` after the flush; zero if there is none
-    raft::Acknowledgement answer = {};
-    size_t messages = 0;  // the number of its messages in Flush::messages
-  };
-  struct Flush {
-    std::vector<Waiting> groups;
-    std::vector<raft::Message> messages;
-  };
-
-  // Makes a group wait for the next flush, after which everything now in the WAL is durable.
-  void add(const Waiting& waiting) { next_.groups.push_back(waiting); }
-  // Like add() above, and also takes over the messages in `after`, which may only be sent once the
-  // flush is complete.
-  void add(Waiting waiting, std::vector<raft::Message>& after) {
-    waiting.messages = after.size();
-    add(waiting);
-    std::move(after.begin(), after.end(), std::back_inserter(next_.messages));
-    after.clear();
-  }
-  // Records the start of a flush, which covers all groups that are waiting now.
-  // REQUIRES: no flush is in progress, and clear() was called after the previous flush.
-  void begin(Instant now) {
-    began_ = now;
-    std::swap(covered_, next_);
-  }
-  void end() { began_.reset(); }
-  // Clears the groups and messages of the completed flush, but keeps their memory for reuse.
-  void clear() {
-    covered_.groups.clear();
-    covered_.messages.clear();
-  }
-
-  [[nodiscard]] const Flush& covered() const { return covered_; }
-  [[nodiscard]] bool is_under_way() const { return began_.has_value(); }
-  // How long the flush in progress has taken; zero if there is none.
-  [[nodiscard]] Duration age(Instant now) const { return now - began_.value_or(now); }
-  // True if a group waits for the next flush.
-  [[nodiscard]] bool is_wanted() const { return !next_.groups.empty(); }
-  [[nodiscard]] bool is_worth_waiting_for(Instant now) const {
-    return began_.has_value() && now - *began_ < kWorthWaiting;
-  }
-  // True if a hung flush blocks a group that the caller cares about. A flush counts as hung after
-  // kHangs. The predicate `matters` selects the relevant groups among those waiting for the disk.
-  template <class Matters>
-  [[nodiscard]] bool hangs(Instant now, const Matters& matters) const {
-    return began_.has_value() && now - *began_ >= kHangs &&
-           (std::ranges::any_of(covered_.groups, matters) ||
-            std::ranges::any_of(next_.groups, matters));
-  }
-
- private:
-  Flush next_;
-  Flush covered_;
-  std::optional<Instant> began_;  // start of the flush in progress
-};
-
-// FlushTimes: how long the recent flushes of the log took. The caller passes in the time.
-
-class FlushTimes {
- public:
-  static constexpr size_t kSamples = 15;
-  // Samples older than this are not used, because the disk's speed may have changed since.
-  static constexpr Duration kWindow = Duration::seconds(15);
-
-  void add(Duration took, Instant now) {
-    samples_[next_] = {took, now};
-    next_ = (next_ + 1) % kSamples;
-  }
-  // Returns the median duration of the last kSamples flushes, so that a few stalls do not count.
-  // Returns zero if there were fewer flushes than that within kWindow.
-  [[nodiscard]] Duration typical(Instant now) const {
-    if (samples_[next_].at == Instant::never() || now - samples_[next_].at > kWindow) {
-      return {};
-    }
-    std::array<Sample, kSamples> sorted = samples_;
-    std::ranges::nth_element(sorted, sorted.begin() + kSamples / 2, {}, &Sample::took);
-    return std::max(sorted[kSamples / 2].took, Duration::micros(1));
-  }
-
- private:
-  struct Sample {
-    Duration took;
-    Instant at = Instant::never();
-  };
-
-  std::array<Sample, kSamples> samples_;
-  size_t next_ = 0;  // the index of the oldest sample, which add() overwrites next
-};
 
 // Listeners: the parts of the program that are notified when a group has applied entries, when its
 // role changes, and when the node learns the size of its cluster.
@@ -215,97 +100,6 @@ class Listeners {
   UniqueFunction<void(GroupId)> observer_;
   std::vector<GroupId> changed_;
   std::vector<std::pair<const void*, UniqueFunction<void()>>> size_listeners_;
-};
-
-// Rounds: decides when the groups of a node propose their waiting commands.
-//
-// A replication round costs the same syncs, frames and wake-ups whether it carries one command or a
-// thousand. If rounds are short, it pays to batch the commands that arrive during a round: all
-// groups of the node wait for its end, so that their next entries share one frame and one sync on
-// every node. If rounds are long (a distant replica, a slow disk), waiting would cost more than it
-// saves, so rounds overlap.
-//
-//   turn n      groups 1, 2, 5 propose      the round begins, with three members
-//   ...         commands for 2 and 7        wait
-//   turn n + k  1, 2, 5 have applied        the round ends
-//   turn next   2, 7 propose                the next one
-//
-// A group without a quorum never applies its entry, and so would never end the round. After
-// kWorthWaiting the other groups continue without it.
-//
-// The class is pure: the caller passes in the time.
-class Rounds {
- public:
-  // The longest time that proposals wait for the current replication round to end. If rounds
-  // usually take longer than this, proposals do not wait at all. The value is a few times the
-  // duration of a round within one data center.
-  static constexpr Duration kWorthWaiting = Duration::millis(1);
-
-  // Called at the start of each iteration of the event loop. From then on, no further group can
-  // join a round that began in the previous iteration.
-  void begin_turn(Instant now) {
-    now_ = now;
-    gathering_ = false;
-    just_ended_ = false;
-  }
-  // Returns true if groups should hold back their proposals in this iteration of the event loop,
-  // because a round is in progress. If a round has just ended, they wait for the next iteration, so
-  // that all groups can start the next round together.
-  [[nodiscard]] bool holds() const {
-    return usual_ < kWorthWaiting && (just_ended_ || (!gathering_ && under_way(now_)));
-  }
-  // Returns true if groups should delay their proposals in the next iteration of the event loop,
-  // because a replication round is in progress and is expected to end soon.
-  [[nodiscard]] bool will_hold(Instant now) const {
-    return usual_ < kWorthWaiting && under_way(now);
-  }
-
-  // Adds a group that proposes an entry to the replication round. Returns the round's number, which
-  // the group must later pass to leave(). A round can be joined only in the iteration of the event
-  // loop in which it began. While an older round is in progress, the group joins nothing and the
-  // result is zero.
-  [[nodiscard]] uint64_t join() {
-    if (!gathering_ && under_way(now_)) {
-      return 0;
-    }
-    if (!gathering_) {
-      if (members_ > 0) {
-        took(now_ - began_);  // the previous round timed out
-      }
-      gathering_ = true;
-      members_ = 0;
-      began_ = now_;
-      ++number_;
-    }
-    ++members_;
-    return number_;
-  }
-  // Called when a group that joined the round `number` has applied its entry, or never will. The
-  // round ends when its last group leaves.
-  void leave(uint64_t number) {
-    if (number == number_ && members_ > 0 && --members_ == 0) {
-      took(now_ - began_);
-      gathering_ = false;
-      just_ended_ = true;
-    }
-  }
-
- private:
-  [[nodiscard]] bool under_way(Instant now) const {
-    return members_ > 0 && now - began_ < kWorthWaiting;
-  }
-  void took(Duration duration) {
-    usual_ = (usual_ * 7 + std::min(duration, kWorthWaiting * 4)) / 8;
-  }
-
-  uint64_t number_ = 0;
-  size_t members_ = 0;  // groups that have not left the round
-  // True if the round began in this iteration of the event loop, so that groups may still join it.
-  bool gathering_ = false;
-  bool just_ended_ = false;  // a round ended in this iteration
-  Instant now_;
-  Instant began_;
-  Duration usual_;  // moving average of the duration of rounds
 };
 
 class Group;
@@ -383,20 +177,6 @@ class Turns {
   bool crowded_ = false;  // advance() is working in blocks
   env::TimerId hold_timer_ = env::TimerId::kNone;
   ObjectLifetime lifetime_;
-};
-
-// A group's handle to the node's scheduler (Turns). The components of a group use it to schedule
-// work without depending on the Group class.
-class GroupTurn {
- public:
-  GroupTurn(Turns& turns, Group& group) : turns_(turns), group_(group) {}
-  void mark_dirty() { turns_.mark_dirty(group_); }
-  [[nodiscard]] bool hold() { return turns_.hold(group_); }
-  [[nodiscard]] Rounds& rounds() { return turns_.rounds(); }
-
- private:
-  Turns& turns_;
-  Group& group_;
 };
 
 }  // namespace quorate::node

@@ -288,7 +288,7 @@ bool Requests::serve_here(Forwarded& request) {
     return !status.ok();
   }
   if (request.kind == ForwardKind::kHomeRead || request.kind == ForwardKind::kChange) {
-    return here->leads() && here->cache_gate().serve_from_memory(request);
+    return here->leads() && serve_from_memory(here->cache_gate(), request);
   }
   if (request.kind == ForwardKind::kCommand) {
     if (!here->leads()) {
@@ -326,6 +326,17 @@ bool Requests::serve_here(Forwarded& request) {
   } else {
     here->query(std::move(read), request.mode);
   }
+  return true;
+}
+
+bool Requests::serve_from_memory(CacheGate& gate, Forwarded& request) const {
+  if (!gate.is_caching_on()) {
+    return false;
+  }
+  gate.serve_from_memory({request.group, std::move(request.body),
+                          request.kind == ForwardKind::kChange, request.deadline,
+                          request.asked_by.none() ? context_.options.id : request.asked_by,
+                          std::move(request.done)});
   return true;
 }
 

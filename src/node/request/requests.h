@@ -22,9 +22,11 @@
 #include "node/request/forward.h"
 #include "node/request/pacer.h"
 #include "node/runtime/context.h"
+#include "node/serving/cache_gate.h"
 #include "node/serving/reads.h"
 #include "node/serving/response_windows.h"
 #include "node/serving/timeouts.h"
+#include "node/serving/upcalls.h"
 #include "rpc/calls.h"
 
 namespace quorate::node {
@@ -95,7 +97,7 @@ class Peers;
 class Replicas;
 class Turns;
 
-class Requests final : private ForwardRoutes, private Pacer::Host {
+class Requests final : public RequestRouter, private ForwardRoutes, private Pacer::Host {
  public:
   struct Parts {
     Replicas& replicas;
@@ -132,26 +134,16 @@ class Requests final : private ForwardRoutes, private Pacer::Host {
   // a RequestTimeout is recorded, possibly after a round trip to the leader.
   void note_timeout(GroupId id, const TimedOutRequest& request);
 
-  // ---- from its groups --------------------------------------------------------------------------
-  // The term in which this node leads the group, or zero if it does not.
-  [[nodiscard]] Term term_led(GroupId id) const;
-  // Returns the state of the link on which responses to this peer are sent.
-  [[nodiscard]] rpc::Outbox::Progress link_to(NodeId peer) { return outbox_.progress(peer); }
-  [[nodiscard]] ResponseWindows& windows() { return windows_; }
-  // take_back() reroutes a command that this node accepted as the leader but could not commit: the
-  // command was never logged, or its log entry was overwritten. If `first` is true, the command
-  // goes to the head of the group's retry queue.
-  struct TakenBack {
-    Instant deadline;
-    bool first = false;
-  };
-  void take_back(GroupId id, const state::BatchCommand& command, state::Done done, TakenBack how);
-  // Forwards a read to the leader, because the local replica cannot get a read index, for example
-  // because it was removed.
-  void hand_on(GroupId id, WaitingRead waiting);
-  // A former leader holds back the group's queued commands until it knows whether its last
-  // proposals were committed. It then calls this function to resume forwarding them.
-  void outcome_known(GroupId id) { forwarder_.go_on(id); }
+  // ---- from its groups; see RequestRouter -------------------------------------------------------
+  void take_back(GroupId id, const state::BatchCommand& command, state::Done done,
+                 TakenBack how) override;
+  void hand_on(GroupId id, WaitingRead waiting) override;
+  void outcome_known(GroupId id) override { forwarder_.go_on(id); }
+  [[nodiscard]] Term term_led(GroupId id) const override;
+  [[nodiscard]] ResponseWindows::Link link_to(NodeId peer) override {
+    return outbox_.progress(peer);
+  }
+  [[nodiscard]] ResponseWindows& windows() override { return windows_; }
 
   // ---- questions about a node -------------------------------------------------------------------
   // Sends a request that is addressed to a peer node, not to a Raft group. The peer passes the
@@ -208,6 +200,8 @@ class Requests final : private ForwardRoutes, private Pacer::Host {
   // Returns the local replica if it can propose the command now, or null if the command must be
   // forwarded.
   [[nodiscard]] Group* taker_of(const state::Command& command) const;
+  // Like serve_here(), for a cache value that exists only in the leader's memory.
+  [[nodiscard]] bool serve_from_memory(CacheGate& gate, Forwarded& request) const;
   void on_call(NodeId from, std::string_view bytes, rpc::Calls::Answer answer);
   void forward(std::unique_ptr<Forwarded> command);
   // True if refuses_clients() applies to a read, because the group may have newer data than this

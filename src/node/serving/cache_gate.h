@@ -14,10 +14,20 @@
 #include "base/ids.h"
 #include "base/status.h"
 #include "base/time.h"
-#include "node/request/forward.h"
 #include "node/serving/reads.h"
 
 namespace quorate::node {
+
+// A request (coherence::HomeRequest) for a cache value that is not in the Raft log and exists only
+// in the memory of the group's leader.
+struct HomeCall {
+  GroupId group;
+  std::string body;
+  bool changes = false;  // false for a read, whose response starts with a coherence::Fill
+  Instant deadline;
+  NodeId keeper;  // for a read: the node that may cache the response
+  state::Done done;
+};
 
 class CacheGate {
  public:
@@ -52,10 +62,9 @@ class CacheGate {
   // Called if this replica cannot serve `read` and forwards it. The response will tell the
   // requesting node not to cache the value.
   virtual void forbid_caching(WaitingRead& read) = 0;
-  // Serves a request for an unlogged value: a cache entry that is not replicated and exists only in
-  // the leader's memory. Returns false, and leaves the request unchanged, if caching is off.
-  // REQUIRES: this replica is the leader.
-  [[nodiscard]] virtual bool serve_from_memory(Forwarded& request) = 0;
+  [[nodiscard]] virtual bool is_caching_on() const = 0;
+  // REQUIRES: is_caching_on(), and this replica is the leader.
+  virtual void serve_from_memory(HomeCall call) = 0;
 
   // ---- leadership -------------------------------------------------------------------------------
   // Called when the replica has gained or lost the leadership.

@@ -7,7 +7,6 @@
 
 #include "base/limits.h"
 #include "base/mutant.h"
-#include "node/request/requests.h"
 
 namespace quorate::node {
 namespace {
@@ -177,8 +176,8 @@ bool Queries::must_hold(const WaitingRead& read) const {
   if (read.asked_by.none() || read.service == state::ServiceId::kMeta) {
     return false;
   }
-  const ResponseWindows::Link link = requests_.link_to(read.asked_by);
-  return windows_.is_full(read, link) || requests_.windows().is_full(read, link);
+  const ResponseWindows::Link link = router_.link_to(read.asked_by);
+  return windows_.is_full(read, link) || router_.windows().is_full(read, link);
 }
 
 // The reads of one flow keep their order. Among flows of equal rank, the shortest goes first.
@@ -213,9 +212,9 @@ void Queries::serve(WaitingRead& read) {
   }
   const Status status = state_.machine().query(read.service, read.body, time, answer);
   if (!read.asked_by.none()) {
-    const ResponseWindows::Link link = requests_.link_to(read.asked_by);
+    const ResponseWindows::Link link = router_.link_to(read.asked_by);
     windows_.add(read, link, answer.size());
-    requests_.windows().add(read, link, answer.size());
+    router_.windows().add(read, link, answer.size());
   }
   read.done(status, answer, state_.origin());
 }
@@ -234,7 +233,7 @@ void Queries::tick(Instant now) {
   if (!log_.leads()) {
     for (WaitingRead& read : reads_.take_pointless(now - timeout * kReadRoundsMax)) {
       gate_.forbid_caching(read);
-      requests_.hand_on(log_.id(), std::move(read));
+      router_.hand_on(log_.id(), std::move(read));
     }
   }
   for (WaitingRead& late : reads_.take_late(now)) {

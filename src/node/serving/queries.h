@@ -20,32 +20,30 @@
 #include <utility>
 #include <vector>
 
-#include "node/replica/turns.h"
 #include "node/serving/cache_gate.h"
 #include "node/serving/fair_queue.h"
 #include "node/serving/reads.h"
 #include "node/serving/response_windows.h"
 #include "node/serving/timeouts.h"
+#include "node/serving/upcalls.h"
 #include "node/storage/group_log.h"
 #include "node/storage/group_state.h"
 
 namespace quorate::node {
 
-class Requests;
-
 class Queries {
  public:
   // The other components of the same Group.
   struct Parts {
-    GroupTurn turn;
+    GroupTurn& turn;
     GroupLog& log;
     const GroupState& state;
     CacheGate& gate;
   };
 
-  Queries(Context& context, Requests& requests, const Parts& parts)
+  Queries(Context& context, RequestRouter& router, const Parts& parts)
       : context_(context),
-        requests_(requests),
+        router_(router),
         turn_(parts.turn),
         log_(parts.log),
         state_(parts.state),
@@ -68,8 +66,8 @@ class Queries {
   // Retries read index requests that got no response, and fails reads whose deadline has passed.
   void tick(Instant now);
   [[nodiscard]] std::vector<WaitingRead> take_all() { return reads_.take_all(); }
-  // Like take_all(), for reads that will be forwarded to another node by Requests::hand_on(). Their
-  // responses are marked as not cacheable.
+  // Like take_all(), for reads that will be forwarded to another node by RequestRouter::hand_on().
+  // Their responses are marked as not cacheable.
   [[nodiscard]] std::vector<WaitingRead> take_all_to_forward();
 
   [[nodiscard]] size_t pending() const { return reads_.pending(); }
@@ -92,8 +90,8 @@ class Queries {
   void serve(WaitingRead& read);
 
   Context& context_;
-  Requests& requests_;
-  GroupTurn turn_;
+  RequestRouter& router_;
+  GroupTurn& turn_;
   GroupLog& log_;
   const GroupState& state_;
   CacheGate& gate_;

@@ -7,7 +7,6 @@
 
 #include "base/limits.h"
 #include "base/mutant.h"
-#include "node/request/requests.h"
 #include "node/runtime/peers.h"
 
 namespace quorate::node {
@@ -63,7 +62,7 @@ void Writes::propose_batches(const Expiry& expiry, Instant now) {
   if (!log_.leads()) {
     proposals_.give_back(
         [this](const state::BatchCommand& command, state::Done done, Instant deadline) {
-          requests_.take_back(log_.id(), command, std::move(done), {deadline, false});
+          router_.take_back(log_.id(), command, std::move(done), {deadline, false});
         });
     return;
   }
@@ -258,9 +257,9 @@ state::AnswerSink* Writes::begin_entry(const raft::Entry& entry) {
     proposals_.give_back_displaced(
         [this](const state::BatchCommand& command, state::Done done, Instant deadline) {
           ++context_.counters.displaced;
-          requests_.take_back(log_.id(), command, std::move(done), {deadline, true});
+          router_.take_back(log_.id(), command, std::move(done), {deadline, true});
         });
-    requests_.outcome_known(log_.id());
+    router_.outcome_known(log_.id());
   }
   return is_ours ? this : nullptr;
 }
@@ -273,7 +272,7 @@ void Writes::on_answer(size_t ordinal, const Status& status, std::string_view an
 void Writes::end_entry() {
   proposals_.finish();
   if (!log_.leads() && !proposals_.outcome_open()) {
-    requests_.outcome_known(log_.id());
+    router_.outcome_known(log_.id());
   }
 }
 
@@ -385,17 +384,17 @@ void Writes::answer_after_round(const state::BatchCommand& command, std::string 
                                 state::Done done, Instant deadline) {
   WaitingRead read{
       command.service, state::encode_ready_query({}), {}, context_.clock.now(), deadline};
-  read.done = [&requests = requests_, term = log_.raft().term(), from = state_.origin(), deadline,
+  read.done = [&router = router_, term = log_.raft().term(), from = state_.origin(), deadline,
                again = command, body = std::string(command.body), answer = std::move(answer),
                done = std::move(done)](const Status& status, std::string_view,
                                        const state::Origin&) mutable {
     if (!status.ok()) {
       done(status, {}, from);
-    } else if (requests.term_led(from.group) == term) {
+    } else if (router.term_led(from.group) == term) {
       done(status, answer, from);
     } else {
       again.body = body;
-      requests.take_back(from.group, again, std::move(done), {deadline, false});
+      router.take_back(from.group, again, std::move(done), {deadline, false});
     }
   };
   queries_.add_to_round(std::move(read));

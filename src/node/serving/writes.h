@@ -20,7 +20,6 @@
 #include <memory>
 #include <string>
 
-#include "node/replica/turns.h"
 #include "node/serving/cache_gate.h"
 #include "node/serving/expiry.h"
 #include "node/serving/flow_control.h"
@@ -28,29 +27,29 @@
 #include "node/serving/queries.h"
 #include "node/serving/speculation.h"
 #include "node/serving/timeouts.h"
+#include "node/serving/upcalls.h"
 #include "node/storage/group_log.h"
 #include "node/storage/group_state.h"
 
 namespace quorate::node {
 
 class Peers;
-class Requests;
 
 class Writes final : private state::AnswerSink {
  public:
   // The other components of the same Group.
   struct Parts {
-    GroupTurn turn;
+    GroupTurn& turn;
     GroupLog& log;
     GroupState& state;
     CacheGate& gate;
     Queries& queries;
   };
 
-  Writes(Context& context, const Peers& peers, Requests& requests, const Parts& parts)
+  Writes(Context& context, const Peers& peers, RequestRouter& router, const Parts& parts)
       : context_(context),
         peers_(peers),
-        requests_(requests),
+        router_(router),
         turn_(parts.turn),
         log_(parts.log),
         state_(parts.state),
@@ -85,8 +84,8 @@ class Writes final : private state::AnswerSink {
   // scripts of users other than `user`, and little on the scripts of `user`.
   [[nodiscard]] bool is_saturated_by_others(uint32_t user, Instant now) const;
   // The groups of a node propose together, in rounds, to share syncs and frames (Rounds in
-  // turns.h). Returns true once this group has applied the entry that it proposed in its round. The
-  // caller must call leave_round() then, and whenever the replica's role changes.
+  // rounds.h). Returns true once this group has applied the entry that it proposed in its round.
+  // The caller must call leave_round() then, and whenever the replica's role changes.
   [[nodiscard]] bool is_round_over() const { return round_ != 0 && state_.applied() >= round_end_; }
   void leave_round();
   [[nodiscard]] Proposals& proposals() { return proposals_; }
@@ -124,8 +123,8 @@ class Writes final : private state::AnswerSink {
 
   Context& context_;
   const Peers& peers_;
-  Requests& requests_;
-  GroupTurn turn_;
+  RequestRouter& router_;
+  GroupTurn& turn_;
   GroupLog& log_;
   GroupState& state_;
   CacheGate& gate_;

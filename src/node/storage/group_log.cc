@@ -4,8 +4,8 @@
 #include <iterator>
 
 #include "base/mutant.h"
-#include "node/replica/turns.h"
 #include "node/runtime/peers.h"
+#include "node/storage/flushes.h"
 #include "node/storage/storage.h"
 
 namespace quorate::node {

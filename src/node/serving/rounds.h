@@ -1,0 +1,103 @@
+// SPDX-License-Identifier: Apache-2.0
+// Rounds: decides when the groups of a node propose their waiting commands.
+//
+// A replication round costs the same syncs, frames and wake-ups whether it carries one command or a
+// thousand. If rounds are short, it pays to batch the commands that arrive during a round: all
+// groups of the node wait for its end, so that their next entries share one frame and one sync on
+// every node. If rounds are long (a distant replica, a slow disk), waiting would cost more than it
+// saves, so rounds overlap.
+//
+//   turn n      groups 1, 2, 5 propose      the round begins, with three members
+//   ...         commands for 2 and 7        wait
+//   turn n + k  1, 2, 5 have applied        the round ends
+//   turn next   2, 7 propose                the next one
+//
+// A group without a quorum never applies its entry, and so would never end the round. After
+// kWorthWaiting the other groups continue without it.
+//
+// The class is pure: the caller passes in the time.
+#pragma once
+
+#include <algorithm>
+#include <cstddef>
+#include <cstdint>
+
+#include "base/time.h"
+
+namespace quorate::node {
+
+class Rounds {
+ public:
+  // The longest time that proposals wait for the current replication round to end. If rounds
+  // usually take longer than this, proposals do not wait at all. The value is a few times the
+  // duration of a round within one data center.
+  static constexpr Duration kWorthWaiting = Duration::millis(1);
+
+  // Called at the start of each iteration of the event loop. From then on, no further group can
+  // join a round that began in the previous iteration.
+  void begin_turn(Instant now) {
+    now_ = now;
+    gathering_ = false;
+    just_ended_ = false;
+  }
+  // Returns true if groups should hold back their proposals in this iteration of the event loop,
+  // because a round is in progress. If a round has just ended, they wait for the next iteration, so
+  // that all groups can start the next round together.
+  [[nodiscard]] bool holds() const {
+    return usual_ < kWorthWaiting && (just_ended_ || (!gathering_ && under_way(now_)));
+  }
+  // Returns true if groups should delay their proposals in the next iteration of the event loop,
+  // because a replication round is in progress and is expected to end soon.
+  [[nodiscard]] bool will_hold(Instant now) const {
+    return usual_ < kWorthWaiting && under_way(now);
+  }
+
+  // Adds a group that proposes an entry to the replication round. Returns the round's number, which
+  // the group must later pass to leave(). A round can be joined only in the iteration of the event
+  // loop in which it began. While an older round is in progress, the group joins nothing and the
+  // result is zero.
+  [[nodiscard]] uint64_t join() {
+    if (!gathering_ && under_way(now_)) {
+      return 0;
+    }
+    if (!gathering_) {
+      if (members_ > 0) {
+        took(now_ - began_);  // the previous round timed out
+      }
+      gathering_ = true;
+      members_ = 0;
+      began_ = now_;
+      ++number_;
+    }
+    ++members_;
+    return number_;
+  }
+  // Called when a group that joined the round `number` has applied its entry, or never will. The
+  // round ends when its last group leaves.
+  void leave(uint64_t number) {
+    if (number == number_ && members_ > 0 && --members_ == 0) {
+      took(now_ - began_);
+      gathering_ = false;
+      just_ended_ = true;
+    }
+  }
+
+ private:
+  [[nodiscard]] bool under_way(Instant now) const {
+    return members_ > 0 && now - began_ < kWorthWaiting;
+  }
+  void took(Duration duration) {
+    usual_ = (usual_ * 7 + std::min(duration, kWorthWaiting * 4)) / 8;
+  }
+
+  uint64_t number_ = 0;
+  size_t members_ = 0;  // groups that have not left the round
+  // True if the round began in this iteration of the event loop, so that groups may still join it.
+  bool gathering_ = false;
+  bool just_ended_ = false;  // a round ended in this iteration
+  Instant now_;
+  Instant began_;
+  Duration usual_;  // moving average of the duration of rounds
+};
+
+}  // namespace quorate::node

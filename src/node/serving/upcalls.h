@@ -1,0 +1,61 @@
+// SPDX-License-Identifier: Apache-2.0
+// GroupTurn and RequestRouter: the interfaces through which the writes and reads of a group call
+// the parts above them. A response needs neither, because each request carries its own callback.
+#pragma once
+
+#include "base/ids.h"
+#include "base/time.h"
+#include "node/serving/reads.h"
+#include "node/serving/response_windows.h"
+#include "node/serving/rounds.h"
+#include "state/batch.h"
+#include "state/proposer.h"
+
+namespace quorate::node {
+
+// A group's access to the node's scheduler. The Group implements it.
+class GroupTurn {
+ public:
+  // Schedules the group's work for the next iteration of the event loop.
+  virtual void mark_dirty() = 0;
+  // Returns true if a small batch should wait for more commands until the current WAL flush or
+  // replication round ends. The group is marked dirty at that time.
+  [[nodiscard]] virtual bool hold() = 0;
+  [[nodiscard]] virtual Rounds& rounds() = 0;
+
+ protected:
+  ~GroupTurn() = default;
+};
+
+// Takes over the requests that a replica has accepted but cannot finish, and knows the links on
+// which responses leave the node. Requests implements it.
+class RequestRouter {
+ public:
+  struct TakenBack {
+    Instant deadline;
+    bool first = false;  // the command goes to the head of the group's retry queue
+  };
+
+  // Reroutes a command that this node accepted as the leader but could not commit: the command was
+  // never logged, or its log entry was overwritten.
+  virtual void take_back(GroupId id, const state::BatchCommand& command, state::Done done,
+                         TakenBack how) = 0;
+  // Forwards a read to the leader, because the local replica cannot get a read index, for example
+  // because it was removed.
+  virtual void hand_on(GroupId id, WaitingRead waiting) = 0;
+  // A former leader holds back the group's queued commands until it knows whether its last
+  // proposals were committed. It then calls this function to resume forwarding them.
+  virtual void outcome_known(GroupId id) = 0;
+
+  // The term in which this node leads the group, or zero if it does not.
+  [[nodiscard]] virtual Term term_led(GroupId id) const = 0;
+  // Returns the state of the link on which responses to this peer are sent.
+  [[nodiscard]] virtual ResponseWindows::Link link_to(NodeId peer) = 0;
+  // The windows that all groups of the node share.
+  [[nodiscard]] virtual ResponseWindows& windows() = 0;
+
+ protected:
+  ~RequestRouter() = default;
+};
+
+}  // namespace quorate::node
