@@ -91,7 +91,7 @@ struct ClusterStatus {
   uint64_t start_damages = 0;
   uint8_t active_level = 0;  // the format level that the cluster uses
   std::vector<std::string> leader_zones = {};
-  std::vector<std::string> warnings = {};  // about the layout of the cluster, one sentence each
+  std::vector<std::string> warnings = {};  // about layout and overload, one sentence each
   std::vector<NodeStatus> nodes;
   std::vector<GroupStatus> groups;
 };

@@ -144,6 +144,7 @@ class Node final : public state::Proposer,
   // How long the flush in progress has taken; zero if there is none.
   [[nodiscard]] Duration flush_age() const { return flushes_.age(context_.clock.now()); }
   [[nodiscard]] const Counters& counters() const { return context_.counters; }
+  [[nodiscard]] const WriteStalls& write_stalls() const { return context_.write_stalls; }
   [[nodiscard]] const Retries& retries() const { return context_.retries; }
   [[nodiscard]] std::optional<RequestTimeout> request_timeout() const {
     return context_.request_timeout;

@@ -369,7 +369,7 @@ http::ClusterStatus NodeAdmin::status() {
     status.leader_zones = known->settings.leader_zones;
     add_warnings(*known, status);
   }
-  add_long_commands(status);
+  add_overload_warnings(status);
   parts_.backups.add_warnings(status.warnings);
   return status;
 }
@@ -410,14 +410,15 @@ void NodeAdmin::confirm_status(UniqueFunction<void(const http::ClusterStatus&)> 
   all->count_down();
 }
 
-// Adds a warning for each long-running command in the cluster. Every node reports its own long
-// commands, because only the node to which a client is connected can name that client.
-void NodeAdmin::add_long_commands(http::ClusterStatus& status) const {
-  std::ranges::move(parts_.long_commands.sentences(), std::back_inserter(status.warnings));
+// Every node reports its own warnings: only a leader knows why its writes wait, and only the node
+// to which a client is connected can name the client of a long command.
+void NodeAdmin::add_overload_warnings(http::ClusterStatus& status) const {
+  std::ranges::move(overload_warnings(parts_.node, parts_.long_commands),
+                    std::back_inserter(status.warnings));
   for (const http::NodeStatus& node : status.nodes) {
     const NodeSample* const said = view_ == nullptr ? nullptr : view_->of(node.id);
     if (said != nullptr && node.alive && node.id != status.node) {
-      std::ranges::copy(said->long_commands, std::back_inserter(status.warnings));
+      std::ranges::copy(said->warnings, std::back_inserter(status.warnings));
     }
   }
 }
@@ -753,6 +754,16 @@ namespace {
 // This node becomes unready if one of its replicas lags and does not catch up within this time.
 constexpr Duration kBehindGrace = Duration::seconds(5);
 
+void collect_write_stalls(const node::WriteStalls& stalls, Metrics& metrics) {
+  for (const node::WriteStallName& name : node::kWriteStallNames) {
+    Counter& counter =
+        metrics.counter("quorate_node_write_stall_micros_total",
+                        "Time for which leaders held back writes, summed over their groups.",
+                        {{"reason", std::string(name.label)}});
+    counter.add(static_cast<uint64_t>(stalls.total(name.reason).micros()) - counter.value());
+  }
+}
+
 void collect_net(const os::Net::Counters& net, Metrics& metrics) {
   set_counter(metrics, "quorate_net_sent_bytes_total", "Bytes sent to other nodes.",
               net.bytes_sent);
@@ -811,6 +822,7 @@ void NodeAdmin::collect() {
               node.throttled_micros);
   set_counter(metrics, "quorate_node_snapshots_installed_total",
               "Snapshots received and installed.", node.snapshots_installed);
+  collect_write_stalls(parts_.node.write_stalls(), metrics);
   collect_damage();
   collect_layout();
   const wal::Stats wal = parts_.node.storage().wal().stats();

@@ -131,7 +131,7 @@ class NodeAdmin final : public http::Admin {
   // that arrived after `since` counts.
   [[nodiscard]] std::string unready(NodeId peer, Instant since) const;
   void add_warnings(const meta::Map& known, http::ClusterStatus& status) const;
-  void add_long_commands(http::ClusterStatus& status) const;
+  void add_overload_warnings(http::ClusterStatus& status) const;
   [[nodiscard]] bool is_lease_short() const;
   // Returns the cluster map (nodes, groups and settings). It is null while this node has no replica
   // of the meta group, or while the cluster has not been created.

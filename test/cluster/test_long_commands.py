@@ -112,6 +112,15 @@ def test_the_leader_names_a_long_script_and_its_client_at_another_node(three):
     assert " long_command group=1 command=eval " in leader.log_text()
 
 
+def test_the_status_and_a_metric_say_why_writes_wait(three):
+    leader, follower = three.leader(), three.followers()[0]
+    warning = f"Writes are slow on node {leader.number}: they wait for a running script (script)."
+    with sent(leader, b'EVAL "while true do end" 0\r\n' * 3):
+        three.wait(lambda: "" if warning in cluster_status(follower) else "it is not in the status")
+        assert re.search(r'^quorate_node_write_stall_micros_total{reason="script"} \d{7,}$',
+                         metrics_of(leader), re.M)
+
+
 @pytest.mark.soak
 def test_the_http_client_of_a_long_command_is_named(directory):
     def look():

@@ -29,6 +29,7 @@ export function sentence(cluster: Cluster): ComponentChildren {
   const nodes = nodesOf(cluster)
   const silent = nodes.filter((node) => !node.alive && node.state !== 'joining')
   const behind = nodes.filter(isBehind).sort((a, b) => b.lag! - a.lag!)
+  const stall = cluster.warnings.find((warning) => warning.startsWith('Writes are slow'))
   const why = (view: string) => (
     <a class="why" href={link(view)}>
       Why?
@@ -49,6 +50,8 @@ export function sentence(cluster: Cluster): ComponentChildren {
   parts.push(cluster.groups === 1 ? 'The only group has a leader.' : `All ${count(cluster.groups)} groups have a leader.`)
   if (silent.length) {
     parts.push(<Warn>{names(silent)} {silent.length === 1 ? 'does' : 'do'} not respond.</Warn>, why('nodes'))
+  } else if (stall) {
+    parts.push(<Warn>{stall}</Warn>)
   } else if (behind.length) {
     parts.push(
       <Warn>{behind.length === 1 ? `Node ${behind[0]!.id} is` : `${names(behind)} are`} {seconds(behind[0]!.lag!)} behind.</Warn>,

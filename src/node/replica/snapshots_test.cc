@@ -96,6 +96,7 @@ TEST_F(LoadedNode, writers_are_slowed_down_so_that_the_log_stays_bounded) {
     longest_log = std::max(longest_log, log_bytes() == UINT64_MAX ? 0 : log_bytes());
     return node_->counters().throttled_micros > 3'000'000;
   }));
+  EXPECT_GT(node_->write_stalls().total(WriteStall::kSnapshotBacklog).millis(), 0);
   is_over = true;
   EXPECT_TRUE(run_until(Duration::seconds(5), [&] { return written == sent; }));
   EXPECT_LT(longest_log, 3 * node_->group(kGroup)->machine().memory_bytes());

@@ -19,6 +19,7 @@
 #include "node/runtime/completion_mark.h"
 #include "node/runtime/fiber.h"
 #include "node/runtime/options.h"
+#include "node/runtime/write_stalls.h"
 #include "raft/ready.h"
 #include "state/registry.h"
 #include "wal/wal.h"
@@ -120,6 +121,7 @@ struct Context {
   Instant now;
   uint8_t active_level = 0;  // see Proposer::active_level(); 0 until the node has learned it
   Counters counters;
+  WriteStalls write_stalls;
   Retries retries;
   std::optional<RequestTimeout> request_timeout;
   // Scratch memory that all groups use in turn, so that thousands of groups do not each need their

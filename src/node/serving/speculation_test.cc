@@ -240,6 +240,7 @@ TEST_F(TalliesWithSlowFollower, writes_wait_for_the_follower_to_catch_up_but_rea
   EXPECT_EQ(write, "");
   EXPECT_EQ(read, "3");
   EXPECT_EQ(node(leader()).counters().slow_follower, follower());
+  EXPECT_GT(node(leader()).write_stalls().total(WriteStall::kSlowFollower).millis(), 500);
   tally_control.stuck = nullptr;
   run_for(Duration::millis(300));
   EXPECT_EQ(write, "6");

@@ -56,77 +56,76 @@ void Writes::propose_batches(const Expiry& expiry, Instant now) {
       return sweep(now);
     }
   }
-  if (!proposals_.has_batch()) {
-    return;
-  }
-  if (!log_.leads()) {
+  if (proposals_.has_batch() && !log_.leads()) {
     proposals_.give_back(
         [this](const state::BatchCommand& command, state::Done done, Instant deadline) {
           router_.take_back(log_.id(), command, std::move(done), {deadline, false});
         });
-    return;
+    return note_stall(WriteStall::kNone, now);
   }
-  if (log_.raft().transferring()) {
-    return;  // the group is marked dirty when the transfer succeeds or fails
+  WriteStall stall = WriteStall::kNone;
+  for (bool is_first = true; proposals_.has_batch(); is_first = false) {
+    stall = prepare_batch(expiry, is_first, now);
+    if (stall != WriteStall::kNone || !propose_batch(now)) {
+      break;
+    }
   }
-  if (is_removing_itself()) {
-    return;  // the commands are forwarded when this replica has stepped down
+  is_throttled_ = stall == WriteStall::kSlowFollower || stall == WriteStall::kSnapshotBacklog;
+  note_stall(stall, now);
+}
+
+WriteStall Writes::prepare_batch(const Expiry& expiry, bool is_first, Instant now) {
+  if (log_.raft().transferring() || is_removing_itself()) {
+    // The commands are forwarded when this replica has stepped down. If a transfer fails, the group
+    // is marked dirty too.
+    return WriteStall::kLeaderChange;
   }
   if (behind_since_ <= now - kBehindMax && state_.applied() < log_.commit()) {
-    return;  // end_slice() marks the group dirty when it has caught up
+    // A logged command cannot be cancelled, so a backlog must stay out of the log. end_slice()
+    // marks the group dirty when it has caught up.
+    return WriteStall::kApplyBacklog;
   }
-  // A small batch waits until the current WAL flush or replication round ends, to collect more
-  // commands.
-  if (proposals_.batch_bytes() < limits::kBatchBytesTarget && turn_.hold()) {
-    return;
+  if (is_first && proposals_.batch_bytes() < limits::kBatchBytesTarget && turn_.hold()) {
+    // A small batch collects more commands until the current WAL flush or replication round ends.
+    return WriteStall::kGroupCommit;
   }
-  while (proposals_.has_batch() && propose_next(expiry, now)) {
+  // A batch whose scripts have begun to run is not throttled, because the group can log nothing
+  // else until that batch is proposed.
+  if (speculation_ == nullptr) {
+    if (must_wait_for_follower(now)) {
+      // A follower with a long backlog could not take over quickly. Each tick checks again.
+      return WriteStall::kSlowFollower;
+    }
+    if (paid_at_ > now + kThrottleBurst && peers_.write_rate_max(log_.raft().config()) != 0) {
+      // A voter's log grows faster than it can write snapshots. Each tick checks again.
+      return WriteStall::kSnapshotBacklog;
+    }
+    if (must_reorder_ && !reorder_batches()) {
+      // Sorting many waiting scripts takes several turns. The group is dirty if any are left.
+      return WriteStall::kScriptStart;
+    }
+    if (proposals_.next_is_speculative() && !may_begin_speculation(expiry)) {
+      // A script must see all earlier writes. The group checks again after it has applied entries.
+      return WriteStall::kScriptStart;
+    }
+    if (proposals_.next_is_speculative() && !begin_speculation(now)) {
+      // The scripts have left nothing to log. Reads are served before the next batch runs.
+      return WriteStall::kScript;
+    }
   }
+  if (speculation_ != nullptr && !speculation_->is_over()) {
+    // The effects of the scripts are not known yet. They get another time slice in the next turn.
+    return WriteStall::kScript;
+  }
+  if (gate_.is_guarded() && !gate_.may_pass(CacheGate::EntrySource::kBatch, next_payload(), now)) {
+    // Another node could still serve an old value. Its acknowledgement or a tick ends the wait.
+    return WriteStall::kCacheInvalidation;
+  }
+  return WriteStall::kNone;
 }
 
-// A leader must acknowledge nothing after the entry that removes it, because only the members of
-// the group vote on skipping a command (completion_mark.h).
-bool Writes::is_removing_itself() const {
-  const raft::Config& config = log_.raft().config();
-  return !config.joint() && std::ranges::count(config.voters, context_.options.id) == 0;
-}
-
-bool Writes::propose_next(const Expiry& expiry, Instant now) {
-  if (check_throttle(now)) {
-    return false;
-  }
-  // Commands are reordered only after a slow script or a long write, and then the other kind goes
-  // first. So neither kind can starve the other.
-  if (must_reorder_ && speculation_ == nullptr) {
-    must_reorder_ = !proposals_.reorder(first_);
-    drop_speculation();  // the cache gate may have prepared the previous batch
-    if (must_reorder_ || !proposals_.has_batch()) {
-      return false;  // if commands are left, the group is dirty and continues in its next turn
-    }
-  }
-  if (may_begin_speculation(expiry)) {
-    const state::ApplyContext apply_context{state_.leader_time(now),
-                                            log_.raft().last_index().next()};
-    speculation_ = std::make_unique<Speculation>(
-        Speculation::Subject{proposals_.next_batch(), apply_context, log_.raft().term()},
-        state_.machine(), context_.clock, context_.counters);
-    due_went_first_ = false;
-    advance_speculation();
-    if (speculation_ == nullptr) {
-      return false;
-    }
-  }
-  // The leader must run commands such as scripts before it can log their effects. Wait if that run
-  // has not finished, or has not begun because the log is not fully applied yet.
-  if (speculation_ != nullptr ? !speculation_->is_over() : proposals_.next_is_speculative()) {
-    return false;
-  }
-  if (gate_.is_guarded()) {
-    const Buffer& next = speculation_ != nullptr ? speculation_->entry() : proposals_.next_batch();
-    if (!gate_.may_pass(CacheGate::EntrySource::kBatch, next.view(), now)) {
-      return false;
-    }
-  }
+bool Writes::propose_batch(Instant now) {
+  note_stall(WriteStall::kNone, now);
   const std::unique_ptr<Speculation> speculation = std::move(speculation_);
   Buffer batch = proposals_.take_batch();
   charge_throttle(speculation != nullptr ? speculation->entry().size() : batch.size(), now);
@@ -154,20 +153,34 @@ bool Writes::propose_next(const Expiry& expiry, Instant now) {
   return true;
 }
 
-// A batch that the leader is already executing speculatively, such as a script, never waits: the
-// group can log no other command until that batch is proposed.
-bool Writes::check_throttle(Instant now) {
-  is_throttled_ = false;
-  if (speculation_ != nullptr) {
-    return false;
-  }
+void Writes::note_stall(WriteStall reason, Instant now) {
+  stall_.set(proposals_.has_batch() ? reason : WriteStall::kNone, now);
+}
+
+std::string_view Writes::next_payload() {
+  return speculation_ != nullptr ? speculation_->entry().view() : proposals_.next_batch().view();
+}
+
+// A leader must acknowledge nothing after the entry that removes it, because only the members of
+// the group vote on skipping a command (completion_mark.h).
+bool Writes::is_removing_itself() const {
+  const raft::Config& config = log_.raft().config();
+  return !config.joint() && std::ranges::count(config.voters, context_.options.id) == 0;
+}
+
+// Commands are reordered only after a slow script or a long write, and then the other kind goes
+// first. So neither kind can starve the other.
+bool Writes::reorder_batches() {
+  must_reorder_ = !proposals_.reorder(first_);
+  drop_speculation();  // the cache gate may have prepared the previous batch
+  return !must_reorder_ && proposals_.has_batch();
+}
+
+bool Writes::must_wait_for_follower(Instant now) {
   if (flow_control_.is_check_due()) {
     check_followers(now);
   }
-  is_throttled_ =
-      flow_control_.is_paused(now) ||
-      (paid_at_ > now + kThrottleBurst && peers_.write_rate_max(log_.raft().config()) != 0);
-  return is_throttled_;
+  return flow_control_.is_paused(now);
 }
 
 // Only followers that could be elected count, which excludes those that lack the checkpoint's
@@ -246,6 +259,7 @@ void Writes::sweep(Instant now) {
   if (proposals_.batches_taken() != taken) {
     drop_speculation();
   }
+  note_stall(stall_.reason(), now);  // so that the metric shows a wait before it has ended
 }
 
 // ---- applying -----------------------------------------------------------------------------------
@@ -319,6 +333,16 @@ bool Writes::may_begin_speculation(const Expiry& expiry) const {
          (context_.now >= reads_first_until_ || !queries_.has_granted());
 }
 
+bool Writes::begin_speculation(Instant now) {
+  const state::ApplyContext apply_context{state_.leader_time(now), log_.raft().last_index().next()};
+  speculation_ = std::make_unique<Speculation>(
+      Speculation::Subject{proposals_.next_batch(), apply_context, log_.raft().term()},
+      state_.machine(), context_.clock, context_.counters);
+  due_went_first_ = false;
+  advance_speculation();
+  return speculation_ != nullptr;
+}
+
 void Writes::advance_speculation() {
   // A speculative result is only valid for the term and log index for which it was computed. Cancel
   // the execution if the leadership has changed, or if a membership change has taken that index.
@@ -360,6 +384,7 @@ void Writes::answer_speculative() {
   if (answers.empty()) {
     return;
   }
+  note_stall(WriteStall::kNone, context_.now);
   proposals_.cut_next(answers.size());
   auto answer = answers.begin();
   const bool has_lease = log_.raft().lease_read(context_.clock.now()).has_value();

@@ -8,6 +8,7 @@
 //
 // A speculative batch, such as one with a script, runs on the leader before it is proposed. The
 // cache gate delays a write until no node can serve the old value from its cache.
+// prepare_batch() has all the reasons for which a batch waits.
 //
 // The leader proposes nothing while it is behind with applying (backpressure). A logged command
 // cannot be cancelled, not even by a restart, so the backlog of slow commands must stay out of the
@@ -19,7 +20,9 @@
 
 #include <memory>
 #include <string>
+#include <string_view>
 
+#include "node/runtime/write_stalls.h"
 #include "node/serving/cache_gate.h"
 #include "node/serving/expiry.h"
 #include "node/serving/flow_control.h"
@@ -60,8 +63,7 @@ class Writes final : private state::AnswerSink {
   // ---- proposing --------------------------------------------------------------------------------
   // Adds the command to the batch that is being collected. Each batch becomes one log entry.
   void add(const state::Command& command, state::Done&& done, Instant deadline);
-  // Proposes the queued batches in order, until one has to wait, for example for the write
-  // throttle.
+  // Proposes the queued batches in order, until one has to wait.
   void propose_batches(const Expiry& expiry, Instant now);
   // Proposes an expiry command if anything has expired.
   void propose_due(Expiry& expiry, Instant now);
@@ -107,12 +109,20 @@ class Writes final : private state::AnswerSink {
  private:
   void on_answer(size_t ordinal, const Status& status, std::string_view answer) override;
   [[nodiscard]] bool is_removing_itself() const;
-  // Proposes the oldest batch. Returns false if it has to wait or was refused.
-  [[nodiscard]] bool propose_next(const Expiry& expiry, Instant now);
-  // Returns true if the next batch must wait, and updates is_throttled().
-  [[nodiscard]] bool check_throttle(Instant now);
+  // Gets the oldest batch ready to be proposed. Returns why it must wait, or kNone. `is_first` is
+  // false if a batch has just been proposed, whose flush this one can share.
+  [[nodiscard]] WriteStall prepare_batch(const Expiry& expiry, bool is_first, Instant now);
+  // Proposes the prepared batch. Returns false if Raft has refused it.
+  [[nodiscard]] bool propose_batch(Instant now);
+  void note_stall(WriteStall reason, Instant now);
+  [[nodiscard]] std::string_view next_payload();
+  // Returns true if the order is final and a batch is left.
+  [[nodiscard]] bool reorder_batches();
+  [[nodiscard]] bool must_wait_for_follower(Instant now);
   void check_followers(Instant now);
   void charge_throttle(size_t bytes, Instant now);
+  // Runs the first time slice. Returns false if the execution has already been discarded.
+  [[nodiscard]] bool begin_speculation(Instant now);
   // Continues to execute the next batch ahead of its proposal (see speculation()), for one time
   // slice. The execution is discarded if it was cancelled, or has finished with nothing to log.
   void advance_speculation();
@@ -130,6 +140,7 @@ class Writes final : private state::AnswerSink {
   CacheGate& gate_;
   Queries& queries_;
   Proposals proposals_;
+  WriteStalls::Stopwatch stall_{context_.write_stalls};
   std::unique_ptr<Speculation> speculation_;
   bool due_went_first_ = false;  // an expiry command was proposed since the last speculation
   bool is_throttled_ = false;

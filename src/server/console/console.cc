@@ -170,7 +170,7 @@ std::string Console::answer(std::string_view question) const {
   const Result<SampleQuestion> asked = decode_question(question);
   NodeSample sample = sampler_.sample();
   (void)admin_.ready(sample.unready);
-  sample.long_commands = parts_.long_commands.sentences();
+  sample.warnings = overload_warnings(parts_.node, parts_.long_commands);
   const bool is_same_process = asked.ok() && asked->started == sample.started;
   const uint64_t known = is_same_process ? asked->known : 0;
   for (const Event& event : board_.events.events()) {

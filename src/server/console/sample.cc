@@ -111,8 +111,8 @@ std::string encode(const NodeSample& sample) {
   writer.varint(sample.memory_bytes);
   writer.varint(static_cast<uint64_t>(sample.sync.micros()));
   writer.bytes(sample.unready);
-  writer.varint(sample.long_commands.size());
-  for (const std::string& sentence : sample.long_commands) {
+  writer.varint(sample.warnings.size());
+  for (const std::string& sentence : sample.warnings) {
     writer.bytes(sentence);
   }
   writer.varint(sample.services.size());
@@ -148,7 +148,7 @@ Result<NodeSample> decode_sample(std::string_view bytes) {
       Duration::micros(static_cast<int64_t>(std::min<uint64_t>(reader.varint(), INT32_MAX)));
   sample.unready = std::string(reader.bytes());
   for (uint64_t left = reader.count(1); left > 0; --left) {
-    sample.long_commands.emplace_back(reader.bytes());
+    sample.warnings.emplace_back(reader.bytes());
   }
   for (uint64_t left = reader.count(4); left > 0; --left) {
     decode_service(reader, sample.services.emplace_back());

@@ -44,9 +44,9 @@ struct NodeSample {
   Stamp started;
   uint32_t cpu_permille = 0;  // 1,000: one core
   uint64_t memory_bytes = 0;
-  Duration sync;                           // p99 of the disk's syncs in the last ten seconds
-  std::string unready;                     // why the node is not ready; empty if it is
-  std::vector<std::string> long_commands;  // one sentence for each that is running
+  Duration sync;                      // p99 of the disk's syncs in the last ten seconds
+  std::string unready;                // why the node is not ready; empty if it is
+  std::vector<std::string> warnings;  // see overload_warnings()
   std::vector<ServiceSample> services;
   std::vector<LagSample> lags;
   std::map<NodeId, uint64_t> round_trips_ms;  // to the live peers

@@ -163,6 +163,18 @@ Row& row_of(std::vector<Row>& rows, Value Row::*member, Value value) {
 
 }  // namespace
 
+std::vector<std::string> overload_warnings(const node::Node& node,
+                                           const LongCommands& long_commands) {
+  std::vector<std::string> warnings = long_commands.sentences();
+  if (const auto* const stall = node.write_stalls().main_reason(node.clock().now())) {
+    // The console's overview recognises this warning by its first three words.
+    warnings.push_back("Writes are slow on node " + std::to_string(node.id().value()) +
+                       ": they wait for " + std::string(stall->awaited) + " (" +
+                       std::string(stall->label) + ").");
+  }
+  return warnings;
+}
+
 Sampler::Sampler(const Parts& parts)
     : parts_(parts), started_(parts.clock.wall()), meter_(parts.metrics, parts.router) {
   sample_.node = parts.node.id();

@@ -121,6 +121,11 @@ class LagWatch {
   Duration worst_;
 };
 
+// Returns a sentence for each long command that the node is running. If its writes are slow,
+// another sentence names the main reason.
+[[nodiscard]] std::vector<std::string> overload_warnings(const node::Node& node,
+                                                         const LongCommands& long_commands);
+
 class Sampler {
  public:
   // All parts must outlive the Sampler.

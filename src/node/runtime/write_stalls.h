@@ -1,0 +1,92 @@
+// SPDX-License-Identifier: Apache-2.0
+// WriteStalls: how long the leaders on this node have held back batches of writes, and why.
+// Writes::prepare_batch() determines the reason. The caller passes in the time.
+#pragma once
+
+#include <array>
+#include <cstdint>
+#include <string_view>
+
+#include "base/time.h"
+
+namespace quorate::node {
+
+enum class WriteStall : uint8_t {
+  kLeaderChange,
+  kApplyBacklog,
+  kGroupCommit,
+  kSlowFollower,
+  kSnapshotBacklog,
+  kScriptStart,
+  kScript,
+  kCacheInvalidation,
+  kNone,
+};
+
+struct WriteStallName {
+  WriteStall reason;
+  std::string_view label;    // in the metric
+  std::string_view awaited;  // completes the sentence "Writes wait for"
+};
+
+inline constexpr auto kWriteStallNames = std::to_array<WriteStallName>({
+    {WriteStall::kLeaderChange, "leader_change", "a leadership transfer"},
+    {WriteStall::kApplyBacklog, "apply_backlog", "earlier commands to be applied"},
+    {WriteStall::kGroupCommit, "group_commit", "the previous disk sync"},
+    {WriteStall::kSlowFollower, "slow_follower", "a follower to apply its log"},
+    {WriteStall::kSnapshotBacklog, "snapshot_backlog", "snapshots to catch up with the log"},
+    {WriteStall::kScriptStart, "script_start", "the requests ahead of a script"},
+    {WriteStall::kScript, "script", "a running script"},
+    {WriteStall::kCacheInvalidation, "cache_invalidation", "caches to drop old values"},
+});
+static_assert(kWriteStallNames.size() == static_cast<size_t>(WriteStall::kNone));
+
+class WriteStalls {
+ public:
+  // Under load, a batch is nearly always waiting for a moment. So a wait counts as slow only once
+  // its group has made no progress for this long.
+  static constexpr Duration kSlowWait = Duration::millis(25);
+  // The recent time of slow waits halves at this interval.
+  static constexpr Duration kHalfLife = Duration::seconds(2);
+  // Writes count as slow while that time is at least this long for one reason.
+  static constexpr Duration kSlowTimeMin = Duration::seconds(1);
+
+  // Measures the waits of one group.
+  class Stopwatch {
+   public:
+    explicit Stopwatch(WriteStalls& stalls) : stalls_(stalls) {}
+
+    // Counts the time since the last call for the previous reason, and continues with `reason`.
+    // kNone ends the wait.
+    void set(WriteStall reason, Instant now);
+    [[nodiscard]] WriteStall reason() const { return reason_; }
+
+   private:
+    WriteStalls& stalls_;
+    WriteStall reason_ = WriteStall::kNone;
+    Instant waiting_since_;
+    Instant counted_until_;
+  };
+
+  // The sum over all groups. REQUIRES: `reason` is not kNone.
+  [[nodiscard]] Duration total(WriteStall reason) const {
+    return times_[static_cast<size_t>(reason)].total;
+  }
+  // Returns the reason with the most slow waiting in the last seconds, or null if writes are not
+  // slow.
+  [[nodiscard]] const WriteStallName* main_reason(Instant now) const;
+
+ private:
+  struct Times {
+    void add_slow(Instant begin, Instant end);
+    [[nodiscard]] Duration slow_at(Instant now) const;
+
+    Duration total;
+    Duration slow;  // as of slow_until
+    Instant slow_until;
+  };
+
+  std::array<Times, kWriteStallNames.size()> times_;
+};
+
+}  // namespace quorate::node
