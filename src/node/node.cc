@@ -3,6 +3,7 @@
 
 #include <algorithm>
 
+#include "base/assert.h"
 #include "base/hash.h"
 #include "base/limits.h"
 #include "base/mutant.h"
@@ -231,6 +232,7 @@ void Node::flushed(const Status& status, bool has_groups) {
   for (size_t i = 0; i < covered.size(); ++i) {
     prefetch_for_work(covered.size(), i, [&](size_t n) { return group(covered[n].group); });
     const Flushes::Waiting& waiting = covered[i];
+    ASSERT(waiting.messages <= messages.size());
     // The replica may have been destroyed and recreated during the flush. The new replica does not
     // have the flushed entries, so it must not acknowledge them.
     if (Group* const here = replicas_.find(waiting.group, waiting.birth); here != nullptr) {
@@ -241,6 +243,7 @@ void Node::flushed(const Status& status, bool has_groups) {
     }
     messages = messages.subspan(waiting.messages);
   }
+  ASSERT(messages.empty(), "each message of a flush must belong to one of its groups");
   flushes_.clear();
   turns_.release_held();
   turns_.schedule();

@@ -102,6 +102,7 @@ void Group::step(const raft::Acknowledgement& answer, NodeId from, Instant now) 
 
 void Group::on_persisted(const raft::PersistPoint& point, std::span<const raft::Message> after,
                          Instant now) {
+  ASSERT(storage_.failure().ok(), "a node must acknowledge nothing after a disk error");
   log_.on_persisted(point, after, now);
   after_step();
 }
@@ -283,6 +284,7 @@ bool Group::wants_compaction() const {
 // ---- the turn -----------------------------------------------------------------------------------
 
 void Group::work(Instant now) {
+  ASSERT(storage_.failure().ok(), "a node must propose nothing after a disk error");
   if (log_.has_reads()) {
     log_.answer_reads(now);
   }
@@ -363,6 +365,7 @@ bool Group::wants_settle(Instant now) const {
 }
 
 bool Group::apply_committed(Instant now) {
+  ASSERT(storage_.failure().ok(), "a node must apply nothing after a disk error");
   settle_waits_ = 0;
   const bool has_entries = apply(now);
   writes_.end_slice(has_entries, now);
@@ -531,6 +534,8 @@ bool Group::apply(Instant now) {
 // Returns true if the whole entry was applied. Returns false if the replica has halted, or if a
 // part of the entry is still to be applied.
 bool Group::apply_entry(const raft::Entry& entry) {
+  ASSERT(entry.index <= log_.commit(), "only committed entries may be applied");
+  ASSERT(state_.is_whole());
   const bool is_watched = guard_.watches(entry.index) && entry.kind == raft::EntryKind::kCommand;
   if (is_watched && state_.is_between_entries() && halt_before(entry)) {
     return false;
@@ -604,6 +609,7 @@ Status Group::check_never_completed(const CommandId& command) const {
 }
 
 bool Group::halt_before(const raft::Entry& entry) {
+  ASSERT(state_.is_between_entries(), "a retry needs a state without part of the entry");
   const std::optional<CommandId> skip = guard_.unconfirmed_skip(entry.index);
   if (skip.has_value()) {
     halt("command " + skip->text() + " is not skipped until all replicas have agreed");
@@ -764,6 +770,7 @@ bool StateCheck::expect(const StateMark& mark) {
 }
 
 StateCheck::Verdict StateCheck::judge(uint64_t digest) {
+  ASSERT(!expected_.applied.none());
   const bool is_equal = digest == expected_.digest;
   expected_ = {};
   if (is_equal) {

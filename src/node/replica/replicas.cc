@@ -4,6 +4,7 @@
 #include <algorithm>
 #include <map>
 
+#include "base/assert.h"
 #include "base/hash.h"
 #include "base/limits.h"
 #include "base/prng.h"
@@ -82,6 +83,7 @@ void Replicas::destroy(GroupId id) {
   gone->abandon();
   gone->cache_gate().close(context_.now);
   parts_.turns.forget(*gone);
+  ASSERT(!gone->gets_ticks(), "Ticks must not keep a pointer to a destroyed group");
   slot.group.reset();
   leaderless_.erase(id);
   halted_.erase(id);

@@ -4,6 +4,7 @@
 #include <algorithm>
 #include <utility>
 
+#include "base/assert.h"
 #include "base/codec.h"
 #include "base/mutant.h"
 #include "node/storage/storage.h"
@@ -146,6 +147,7 @@ void SnapshotTaker::start() {
     storage_.end_snapshot();
     return;
   }
+  ASSERT(writer_ == nullptr);
   writer_ = std::move(*writer);
   source_ = state_.machine().freeze();
   state_.forget_replay_time();
@@ -158,6 +160,7 @@ void SnapshotTaker::start() {
 // Writes the next piece of the snapshot. To leave CPU and disk time to clients, it then pauses for
 // as long as the piece took, unless this node's snapshots cannot keep up with its log.
 void SnapshotTaker::step() {
+  ASSERT(busy() && storage_.is_snapshotting());
   const Instant begin = context_.clock.now();
   const bool more = source_->next(context_.options.snapshot_step_bytes, chunk_);
   writer_->write(chunk_, lifetime_.guard([this, run = run_, more, begin](Status status) {
@@ -192,6 +195,7 @@ void SnapshotTaker::step() {
 }
 
 void SnapshotTaker::finished(Status status) {
+  ASSERT(busy());
   const raft::SnapshotMeta meta = meta_;
   stop();
   if (!status.ok()) {
@@ -397,12 +401,15 @@ bool SnapshotInstaller::begin_restore(const raft::SnapshotMeta& meta) {
   state_.set_rebuilding(true);
   offset_ = 0;
   stamp_bytes_.clear();
+  ASSERT(!state_.is_occupied() && !taker_.busy(), "nothing may still use the old state");
   state_.machine().restore_begin();
   step();
   return true;
 }
 
 void SnapshotInstaller::step() {
+  ASSERT(reader_ != nullptr);
+  ASSERT(state_.is_rebuilding(), "a partly restored machine must not be readable");
   Result<std::string> piece = reader_->read(offset_, context_.options.snapshot_step_bytes);
   if (!piece.ok()) {
     // If the same snapshot was received again, the new copy has replaced the file that is being

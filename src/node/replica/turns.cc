@@ -3,6 +3,7 @@
 
 #include <algorithm>
 
+#include "base/assert.h"
 #include "node/replica/group.h"
 
 namespace quorate::node {
@@ -76,6 +77,7 @@ void Turns::forget(Group& group) {
 // a few at a time (a block), and each block is finished while it is still cached. Otherwise all
 // groups first do their replication work, which peers are waiting for, and only then apply entries.
 void Turns::advance(bool crowded) {
+  ASSERT(turning_.empty() && settling_.empty() && again_.empty(), "turns must not nest");
   crowded_ = crowded;
   turning_.swap(dirty_);
   for (size_t begin = 0; begin < turning_.size() && parts_.failure.ok();) {
@@ -99,6 +101,7 @@ void Turns::work(size_t begin, size_t end) {
     if (group == nullptr) {
       continue;  // destroyed by another group's callback
     }
+    ASSERT(group->dirty, "a group must be scheduled only once");
     group->dirty = false;
     group->work(context_.now);
     if (turning_[i] != nullptr && std::exchange(group->tick_due, false)) {
@@ -165,6 +168,7 @@ void Turns::go_on() {
     if (group == nullptr) {
       continue;
     }
+    ASSERT(group->dirty, "a group must be scheduled only once");
     group->dirty = false;
     group->work(context_.now);
     if (again_[i] != nullptr) {
@@ -198,6 +202,7 @@ void Turns::release_held() {
   }
   if (!rounds_.will_hold(now)) {
     for (Group* const group : held_) {
+      ASSERT(group->waits);
       group->waits = false;
       mark_dirty(*group);
     }

@@ -5,6 +5,7 @@
 #include <iterator>
 #include <utility>
 
+#include "base/assert.h"
 #include "base/codec.h"
 #include "base/limits.h"
 #include "base/mutant.h"
@@ -392,6 +393,7 @@ void Forwarder::park(std::unique_ptr<Forwarded> request) {
 
 // Adds the request to its group's retry queue: at the head if `first` is set, else at the tail.
 void Forwarder::stand_in_line(std::unique_ptr<Forwarded> request, bool first) {
+  ASSERT(request->kind == ForwardKind::kCommand);
   Line& line = lines_[request->group];
   ++in_lines_;
   if (first) {
@@ -416,6 +418,7 @@ void Forwarder::try_first(GroupId group) {
   }
   std::unique_ptr<Forwarded> first = std::move(line.waiting.front());
   line.waiting.pop_front();
+  ASSERT(in_lines_ > 0);
   --in_lines_;
   line.probe = first->probe = ++probes_;
   line.probed_at = routes_.now();
@@ -441,6 +444,7 @@ void Forwarder::follow(GroupId group) {
   for (size_t left = at->second.waiting.size(); left > 0; --left) {
     std::unique_ptr<Forwarded> next = std::move(at->second.waiting.front());
     at->second.waiting.pop_front();
+    ASSERT(in_lines_ > 0);
     --in_lines_;
     attempt(std::move(next));
   }
@@ -458,6 +462,7 @@ void Forwarder::refuse_all(const Status& status) {
     std::move(line.waiting.begin(), line.waiting.end(), std::back_inserter(all));
     line.waiting.clear();
   }
+  ASSERT(parked() == 0);
   for (const std::unique_ptr<Forwarded>& request : all) {
     request->done(status, {}, state::Origin{request->group, {}, {}, self_});
   }
@@ -490,6 +495,7 @@ void Forwarder::maintain_line(GroupId group, Instant now) {
   if (at == lines_.end()) {
     return;
   }
+  ASSERT(in_lines_ >= at->second.waiting.size());
   in_lines_ -= at->second.waiting.size();
   Requests waiting = std::move(at->second.waiting);
   at->second.waiting.clear();
@@ -574,6 +580,7 @@ void Repeater::start(std::unique_ptr<Forwarded> request) {
   const uint32_t number = free_.back();
   free_.pop_back();
   Slot& slot = slots_[number];
+  ASSERT(slot.request == nullptr, "two commands must not share a deduplication slot");
   request->session = self_.session;
   slot.done = std::move(request->done);
   slot.request = std::move(request);
@@ -584,6 +591,8 @@ void Repeater::start(std::unique_ptr<Forwarded> request) {
 
 void Repeater::send(uint32_t number) {
   Slot& slot = slots_[number];
+  ASSERT(slot.request != nullptr);
+  ASSERT(slot.attempt == 0, "only one attempt of a command may count at a time");
   Forwarded& request = *slot.request;
   if (const Status status = routes_.check_attempt(request); !status.ok()) {
     return refuse(number, status);
@@ -643,6 +652,7 @@ void Repeater::on_reply(uint32_t number, const Status& status, std::string_view 
 
 void Repeater::on_answer(uint32_t number, const ForwardAnswer& answer) {
   Slot& slot = slots_[number];
+  ASSERT(slot.attempt != 0);
   const Forwarded& request = *slot.request;
   const Code code = answer.status.code();
   // Retry after kUnknownOutcome only if the response has no log index. An index means that the
@@ -668,6 +678,7 @@ void Repeater::on_answer(uint32_t number, const ForwardAnswer& answer) {
 
 void Repeater::doubt(uint32_t number, bool is_target_lost) {
   Slot& slot = slots_[number];
+  ASSERT(slot.attempt != 0);
   Forwarded& request = *slot.request;
   targets_.forget(request.group);
   request.in_doubt = true;
@@ -728,6 +739,7 @@ void Repeater::refuse(uint32_t number, const Status& status) {
 
 void Repeater::end(uint32_t number, const ForwardAnswer& answer) {
   Slot& slot = slots_[number];
+  ASSERT(slot.request != nullptr, "a command must complete only once");
   state::Done done = std::move(slot.done);
   slot.request.reset();
   slot.attempt = 0;

@@ -5,6 +5,7 @@
 #include <string_view>
 #include <utility>
 
+#include "base/assert.h"
 #include "base/limits.h"
 #include "state/batch.h"
 #include "state/routing.h"
@@ -119,6 +120,7 @@ uint64_t Pacer::work_of(const state::Query& query, state::Done& done) {
     done = [&searches, alive = lifetime_.observe(), wanted = std::move(done)](
                const Status& status, std::string_view answer, const state::Origin& from) mutable {
       if (alive) {
+        ASSERT(searches > 0);
         --searches;
       }
       wanted(status, answer, from);
@@ -287,6 +289,7 @@ Instant HeavyCommands::next_change(Instant now) const {
   if (may_go(waiting_.front().work, now)) {
     return now;
   }
+  ASSERT(now < free_at_ || !under_way_.empty());
   // The first waiting command is blocked either by the delay after the previous heavy command
   // (until free_at_), or because too much work is in flight. In the second case, check again when
   // the oldest command in flight reaches kTimeout and no longer counts towards the limit.
@@ -304,6 +307,7 @@ void HeavyCommands::advance(Instant now) {
     round_ = waiting_.front().round;
     Command command = std::move(waiting_.front());
     waiting_.pop_front();
+    ASSERT(waiting_bytes_ >= command.size);
     waiting_bytes_ -= command.size;
     command.go(Status::success(), send(command.work, now));  // may re-enter add()
   }
@@ -320,6 +324,7 @@ void HeavyCommands::end_late(Instant now) {
       ++at;
       continue;
     }
+    ASSERT(waiting_bytes_ >= at->size);
     waiting_bytes_ -= at->size;
     late.push_back(std::move(*at));
     at = waiting_.erase(at);

@@ -4,6 +4,7 @@
 #include <algorithm>
 #include <utility>
 
+#include "base/assert.h"
 #include "base/prng.h"
 #include "meta/types.h"
 #include "node/replica/replicas.h"
@@ -117,6 +118,7 @@ Group* Requests::taker_of(const state::Command& command) const {
 }
 
 void Requests::forward(std::unique_ptr<Forwarded> command) {
+  ASSERT(command->kind == ForwardKind::kCommand);
   if (command->asked_by.none()) {
     ++context_.counters.forwarded;
   }

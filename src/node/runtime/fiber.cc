@@ -91,6 +91,7 @@ bool Fiber::start(Job& job) {
 }
 
 bool Fiber::resume() {
+  ASSERT(job_ != nullptr);
   switch_to(own_, caller_);
   return job_ == nullptr;
 }
@@ -98,6 +99,7 @@ bool Fiber::resume() {
 // The job may pause inside a catch block while the loop and other jobs throw their own exceptions.
 // So the thread's exception state is saved and restored around the switch.
 void Fiber::pause() {
+  ASSERT(job_ != nullptr);
   const Exceptions own = exchange_exceptions({});
   switch_to(caller_, own_);
   exchange_exceptions(own);

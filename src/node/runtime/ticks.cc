@@ -3,6 +3,8 @@
 
 #include <algorithm>
 
+#include "base/assert.h"
+
 namespace quorate::node {
 
 void Ticks::activate(Ticked& group) {
@@ -25,6 +27,7 @@ void Ticks::deactivate(Ticked& group) {
   if (!group.gets_ticks()) {
     return;
   }
+  ASSERT(active_[group.place_].group == &group);
   active_[group.place_] = active_.back();
   active_[group.place_].group->place_ = group.place_;
   active_.pop_back();
@@ -33,6 +36,7 @@ void Ticks::deactivate(Ticked& group) {
 
 void Ticks::await(Ticked& group) {
   if (!group.dirty && group.gets_ticks()) {
+    ASSERT(active_[group.place_].group == &group);
     active_[group.place_].next = group.next_tick(context_.now);
   }
 }
@@ -71,6 +75,7 @@ void Ticks::tick_groups() {
       continue;
     }
     Ticked& group = *active_[i].group;
+    ASSERT(group.place_ == i);
     // A dirty group has pending work, so tick it after that work. If the work sends log entries to
     // the followers, the tick may no longer need to send a heartbeat or the commit index.
     if (group.dirty) {

@@ -4,6 +4,7 @@
 #include <algorithm>
 #include <string>
 
+#include "base/assert.h"
 #include "base/limits.h"
 
 namespace quorate::node {
@@ -37,6 +38,7 @@ bool Expiry::check(Stamp time, Instant now) {
 }
 
 void Expiry::make_command(Stamp time, Instant now, uint8_t level) {
+  ASSERT(index_.none() && command_.empty(), "only one expiry command may be in flight");
   state::BatchWriter batch;
   const Duration pause = state_.machine().add_due_commands(time, HeardAt(leases_, now), batch);
   if (batch.level() > level) {  // the upgrade has not been finalized
@@ -67,6 +69,7 @@ void Expiry::hear(const WaitingRead& beat, Instant now) {
 }
 
 void Expiry::keep(WaitingRead beat) {
+  ASSERT(must_beats_wait());
   if (beats_.size() >= limits::kPendingRequestsMax) {
     beat.done(Status(Code::kResourceExhausted, "too many heartbeats are waiting; retry later"), {},
               state_.origin());

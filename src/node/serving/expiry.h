@@ -12,6 +12,7 @@
 #include <utility>
 #include <vector>
 
+#include "base/assert.h"
 #include "base/bytes.h"
 #include "base/ids.h"
 #include "node/serving/reads.h"
@@ -38,7 +39,10 @@ class Expiry {
   // Returns the expiry command that waits to be proposed, or an empty buffer.
   [[nodiscard]] const Buffer& command() const { return command_; }
   [[nodiscard]] Buffer take_command() { return std::exchange(command_, Buffer()); }
-  void proposed(const Result<Index>& index) { index_ = index.ok() ? *index : Index(); }
+  void proposed(const Result<Index>& index) {
+    ASSERT(index_.none() && command_.empty());
+    index_ = index.ok() ? *index : Index();
+  }
 
   // ---- events of the replica --------------------------------------------------------------------
   // Called after each completely applied entry, to detect that the expiry command is no longer in

@@ -5,6 +5,7 @@
 #include <iterator>
 #include <utility>
 
+#include "base/assert.h"
 #include "state/slots.h"
 
 namespace quorate::node {
@@ -62,6 +63,7 @@ inline void Proposals::append(const state::BatchCommand& command, bool is_specul
 }
 
 void Proposals::reopen_batch() {
+  ASSERT(open_.empty() && !full_.empty());
   Batch batch = std::move(full_.back());
   full_.pop_back();
   state::BatchReader reader(batch.payload.view());
@@ -73,6 +75,8 @@ void Proposals::reopen_batch() {
 }
 
 Proposals::Batch Proposals::close_batch() {
+  ASSERT(!open_.empty(), "a batch must not be empty");
+  ASSERT(batch_.count() == open_.size(), "responses are matched to callers by position");
   Batch batch{Buffer::adopt(batch_.build()), std::move(open_),
               std::exchange(open_is_speculative_, false)};
   open_.clear();
@@ -115,6 +119,7 @@ Proposals::Batch Proposals::split(Batch& batch, const Leaves& leaves) {
 }
 
 void Proposals::cut_next(size_t count) {
+  ASSERT(!full_.empty());
   ASSERT(count > 0);
   if (count < full_.front().commands.size()) {
     Batch rest =
@@ -124,6 +129,7 @@ void Proposals::cut_next(size_t count) {
 }
 
 void Proposals::charge_next(std::span<const Duration> times) {
+  ASSERT(!full_.empty());
   const std::vector<Pending>& commands = full_.front().commands;
   ASSERT(times.size() <= commands.size());
   for (size_t ordinal = 0; ordinal < times.size(); ++ordinal) {
@@ -257,6 +263,7 @@ void Proposals::proposed(Index index, Term term) {
 }
 
 void Proposals::refused(const Status& status) {
+  ASSERT(!taken_.empty() && !status.ok());
   std::vector<Pending> commands = std::move(taken_);
   taken_.clear();
   taken_payload_ = Buffer();
@@ -274,6 +281,7 @@ void Proposals::give_back(TakeBack take_back) {
 }
 
 void Proposals::give_back_next(TakeBack take_back) {
+  ASSERT(!full_.empty());
   Batch batch = std::move(full_.front());
   full_.erase(full_.begin());
   give_back(std::move(batch), take_back);
@@ -291,6 +299,7 @@ void Proposals::give_back(Batch batch, TakeBack& take_back) {
 }
 
 void Proposals::give_back(state::BatchCommand command, Pending& pending, TakeBack& take_back) {
+  ASSERT(pending_ > 0);
   --pending_;
   if (pending.is_own) {
     command.session = state::kOwnSession;
@@ -362,6 +371,7 @@ void Proposals::answer(size_t ordinal, const Status& status, std::string_view an
   ASSERT(ordinal < applying_.size());
   state::Done done = std::move(applying_[ordinal].done);
   if (done) {
+    ASSERT(pending_ > 0);
     --pending_;
     done(status, answer, origin);
   }
@@ -371,6 +381,7 @@ void Proposals::finish() {
   // Commands are left without a response only if the payload could not be decoded.
   for (Pending& pending : applying_) {
     if (pending.done) {
+      ASSERT(pending_ > 0);
       --pending_;
       std::move(pending.done)(Status(Code::kInternal, "the batch could not be read"), {},
                               state::Origin{group_, {}, {}, node_});
@@ -450,6 +461,7 @@ Duration Proposals::sweep(Flight& flight, Instant now, const Status& status) {
       flight.earliest = std::min(flight.earliest, pending.deadline);
     }
   }
+  ASSERT(pending_ >= late.size());
   pending_ -= late.size();
   for (state::Done& done : late) {
     done(status, {}, state::Origin{group_, {}, {}, node_});
@@ -463,6 +475,7 @@ void Proposals::fail(std::vector<Pending>& commands, const Status& status) {
   commands.clear();
   for (Pending& pending : failed) {
     if (pending.done) {
+      ASSERT(pending_ > 0);
       --pending_;
       pending.done(status, {}, state::Origin{group_, {}, {}, node_});
     }

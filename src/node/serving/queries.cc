@@ -5,6 +5,7 @@
 #include <iterator>
 #include <map>
 
+#include "base/assert.h"
 #include "base/limits.h"
 #include "base/mutant.h"
 
@@ -148,6 +149,7 @@ bool Queries::serve_granted() {
       ++held_end;
       continue;
     }
+    ASSERT(state_.is_between_entries(), "a queued read must not see part of an entry");
     const Instant before = context_.clock.now();
     serve(*next);
     const Instant now = context_.clock.now();
@@ -205,6 +207,7 @@ void Queries::sort_backlog(std::vector<WaitingRead>& reads) {
 }
 
 void Queries::serve(WaitingRead& read) {
+  ASSERT(state_.is_whole(), "a halted or partly restored machine must not be read");
   std::string answer;
   const Stamp time = state_.time_at(context_.clock.now());
   if (!read.keeper.none()) {

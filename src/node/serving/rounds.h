@@ -22,6 +22,7 @@
 #include <cstddef>
 #include <cstdint>
 
+#include "base/assert.h"
 #include "base/time.h"
 
 namespace quorate::node {
@@ -75,6 +76,7 @@ class Rounds {
   // Called when a group that joined the round `number` has applied its entry, or never will. The
   // round ends when its last group leaves.
   void leave(uint64_t number) {
+    ASSERT(number <= number_);
     if (number == number_ && members_ > 0 && --members_ == 0) {
       took(now_ - began_);
       gathering_ = false;

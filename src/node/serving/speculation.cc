@@ -4,6 +4,7 @@
 #include <numeric>
 #include <utility>
 
+#include "base/assert.h"
 #include "base/limits.h"
 #include "node/serving/fair_queue.h"
 
@@ -15,6 +16,8 @@ uint32_t service_bit(state::ServiceId service) { return 1u << static_cast<uint32
 }  // namespace
 
 void Speculation::run(state::Yielder* yielder) {
+  ASSERT(yielder != nullptr);
+  ASSERT(!is_over_, "a speculation must run only once");
   pauses_ = yielder;
   begun_ = clock_.now();
   const Extent speculative = extent();

@@ -5,6 +5,7 @@
 #include <utility>
 #include <vector>
 
+#include "base/assert.h"
 #include "base/limits.h"
 #include "base/mutant.h"
 #include "node/runtime/peers.h"
@@ -75,6 +76,7 @@ void Writes::propose_batches(const Expiry& expiry, Instant now) {
 }
 
 WriteStall Writes::prepare_batch(const Expiry& expiry, bool is_first, Instant now) {
+  ASSERT(proposals_.has_batch());
   if (log_.raft().transferring() || is_removing_itself()) {
     // The commands are forwarded when this replica has stepped down. If a transfer fails, the group
     // is marked dirty too.
@@ -125,6 +127,13 @@ WriteStall Writes::prepare_batch(const Expiry& expiry, bool is_first, Instant no
 }
 
 bool Writes::propose_batch(Instant now) {
+  if (speculation_ != nullptr) {
+    ASSERT(speculation_->is_over() && !speculation_->is_cancelled());
+    ASSERT(speculation_->term() == log_.raft().term());
+    ASSERT(speculation_->apply_context().index == log_.raft().last_index().next());
+  } else {
+    ASSERT(!proposals_.next_is_speculative(), "a speculative command must never be logged");
+  }
   note_stall(WriteStall::kNone, now);
   const std::unique_ptr<Speculation> speculation = std::move(speculation_);
   Buffer batch = proposals_.take_batch();
@@ -334,6 +343,8 @@ bool Writes::may_begin_speculation(const Expiry& expiry) const {
 }
 
 bool Writes::begin_speculation(Instant now) {
+  ASSERT(speculation_ == nullptr);
+  ASSERT(state_.applied() == log_.raft().last_index(), "a script must see the whole log");
   const state::ApplyContext apply_context{state_.leader_time(now), log_.raft().last_index().next()};
   speculation_ = std::make_unique<Speculation>(
       Speculation::Subject{proposals_.next_batch(), apply_context, log_.raft().term()},
@@ -368,6 +379,7 @@ void Writes::advance_speculation() {
 // at the front that changed nothing need no log entry, and get their responses here. The commands
 // whose effects are in speculation_->entry() become the next batch to propose.
 void Writes::answer_speculative() {
+  ASSERT(speculation_->is_over() && !speculation_->is_cancelled());
   proposals_.charge_next(speculation_->times());
   if (speculation_->is_slow()) {
     must_reorder_ = true;
@@ -390,6 +402,7 @@ void Writes::answer_speculative() {
   const bool has_lease = log_.raft().lease_read(context_.clock.now()).has_value();
   proposals_.give_back_next(
       [&](const state::BatchCommand& command, state::Done done, Instant deadline) {
+        ASSERT(answer != answers.end());
         if (has_lease || MUTANT(trials_answer_without_a_lease)) {
           done(Status(), *answer++, state_.origin());
         } else {
@@ -425,8 +438,8 @@ void Writes::answer_after_round(const state::BatchCommand& command, std::string 
   queries_.add_to_round(std::move(read));
 }
 
-// REQUIRES: no speculative execution is still running.
 void Writes::drop_speculation() {
+  ASSERT(speculation_ == nullptr || speculation_->is_over(), "its fiber still refers to it");
   speculation_.reset();
   gate_.passed(CacheGate::EntrySource::kBatch, Status(Code::kUnavailable, "the batch has changed"));
   if (proposals_.has_batch()) {

@@ -22,6 +22,7 @@
 #include <string>
 #include <string_view>
 
+#include "base/assert.h"
 #include "node/runtime/write_stalls.h"
 #include "node/serving/cache_gate.h"
 #include "node/serving/expiry.h"
@@ -104,7 +105,10 @@ class Writes final : private state::AnswerSink {
   [[nodiscard]] Speculation* speculation() const { return speculation_.get(); }
   // Discards speculation(). If it is paused in the middle of a command, call GroupState::stop()
   // first to abort that command.
-  void forget_speculation() { speculation_.reset(); }
+  void forget_speculation() {
+    ASSERT(!state_.is_occupied());
+    speculation_.reset();
+  }
 
  private:
   void on_answer(size_t ordinal, const Status& status, std::string_view answer) override;

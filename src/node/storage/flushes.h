@@ -15,6 +15,7 @@
 #include <utility>
 #include <vector>
 
+#include "base/assert.h"
 #include "base/ids.h"
 #include "base/time.h"
 #include "raft/message.h"
@@ -58,12 +59,18 @@ class Flushes {
   // Records the start of a flush, which covers all groups that are waiting now.
   // REQUIRES: no flush is in progress, and clear() was called after the previous flush.
   void begin(Instant now) {
+    ASSERT(!is_under_way(), "only one flush may run at a time");
+    ASSERT(covered_.groups.empty() && covered_.messages.empty());
     began_ = now;
     std::swap(covered_, next_);
   }
-  void end() { began_.reset(); }
+  void end() {
+    ASSERT(is_under_way());
+    began_.reset();
+  }
   // Clears the groups and messages of the completed flush, but keeps their memory for reuse.
   void clear() {
+    ASSERT(!is_under_way());
     covered_.groups.clear();
     covered_.messages.clear();
   }

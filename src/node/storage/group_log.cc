@@ -3,6 +3,7 @@
 
 #include <iterator>
 
+#include "base/assert.h"
 #include "base/mutant.h"
 #include "node/runtime/peers.h"
 #include "node/storage/flushes.h"
@@ -71,6 +72,7 @@ void GroupLog::carry_out(raft::Ready& ready) {
   send(ready.messages);
   if (ready.must_persist()) {
     std::vector<wal::Record>& records = context_.records;
+    ASSERT(records.empty(), "another group has left its entries in the shared buffer");
     for (const raft::Entry& entry : ready.entries) {
       records.push_back(
           {entry.index, entry.term, static_cast<uint8_t>(entry.kind), entry.at, entry.payload});
@@ -85,6 +87,7 @@ void GroupLog::carry_out(raft::Ready& ready) {
 
 void GroupLog::on_persisted(const raft::PersistPoint& point, std::span<const raft::Message> after,
                             Instant now) {
+  ASSERT(!flushes_.is_under_way(), "these messages must wait for the end of their flush");
   send(after);
   raft_.on_persisted(point, now);
 }
@@ -96,6 +99,7 @@ void GroupLog::send(std::span<const raft::Message> messages) {
 }
 
 const raft::Entry* GroupLog::read_back(Index next, Instant now) {
+  ASSERT(next <= commit_);
   constexpr size_t kReadBytes = 1024 * 1024;
   ++context_.counters.log_reads;
   Result<std::vector<wal::Record>> records = storage_.wal().read(id_, next, commit_, kReadBytes);

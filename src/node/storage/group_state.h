@@ -13,6 +13,7 @@
 #include <memory>
 #include <utility>
 
+#include "base/assert.h"
 #include "base/ids.h"
 #include "base/mutant.h"
 #include "base/time.h"
@@ -138,6 +139,7 @@ class GroupState {
   // applied() goes back to the previous index, and the same entry must be passed again. Fails if
   // this release cannot decode the entry. `sink` may be null.
   [[nodiscard]] Status apply(const raft::Entry& entry, state::AnswerSink* sink) {
+    ASSERT(entry.index == applied_, "begin_entry() must be called first");
     Status status;
     if (entry.kind == raft::EntryKind::kNoop) {
       machine_->on_new_leader({stamp_, entry.index});
@@ -151,12 +153,16 @@ class GroupState {
     return status;
   }
   // Skips the command at next_command() without applying it. REQUIRES: !is_occupied().
-  void skip_command() { ++in_entry_; }
+  void skip_command() {
+    ASSERT(!is_occupied());
+    ++in_entry_;
+  }
   // Advances the group's clock (GroupTime) to the newest applied timestamp, if the clock is behind.
   // `now` is the current time.
   void learn_time(Instant now) { time_.learn(stamp_, now); }
   // Sets the applied index and the timestamp, after the machine was restored from a snapshot.
   void jump_to(Position at, Instant now) {
+    ASSERT(is_between_entries());
     applied_ = at.applied;
     stamp_ = at.stamp;
     learn_time(now);
