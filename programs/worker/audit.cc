@@ -11,10 +11,9 @@
 #include "programs/worker/live_output.h"
 #include "programs/worker/options.h"
 
-namespace quorate::cli {
+namespace quorate::worker {
 namespace {
 
-namespace verbs = tasks::verbs;
 using runner::in_words;
 using runner::PastResult;
 
@@ -132,14 +131,13 @@ Result<TestExit> show_output(const runner::Store& store, const TestOptions& opti
   const Result<client::Options> cluster = cluster_of_run(options, *past);
   RETURN_IF_ERROR(cluster);
   const runner::TaskPosition task = parse_attempt(found->attempt).task.value();
-  const Result<std::string> address = tasks::Calls(*cluster).address_of_output(
-      {.name = past->cluster_run, .pool = past->pool}, task);
+  const Result<std::string> address =
+      Calls(*cluster).address_of_output({.name = past->cluster_run, .pool = past->pool}, task);
   RETURN_IF_ERROR(address);
-  tasks::LiveOutput output(past->key, false, [](runner::Stream, std::string_view bytes) {
+  LiveOutput output(past->key, false, [](runner::Stream, std::string_view bytes) {
     std::cout.write(bytes.data(), static_cast<std::streamsize>(bytes.size()));
   });
-  if (address->empty() ||
-      output.read(*address, found->attempt) != tasks::LiveOutput::Read::kWhole) {
+  if (address->empty() || output.read(*address, found->attempt) != LiveOutput::Read::kWhole) {
     return Status(Code::kUnavailable,
                   "the worker is gone, or has removed the output; 'quorate test results --failed' "
                   "shows the beginning and the end of the output");
@@ -156,7 +154,7 @@ Result<TestExit> show_audit(const runner::Store& store, const TestOptions& optio
   // The user gives either a number, which refers to this machine's history of test runs, or the
   // name that a run has in the cluster.
   const bool is_name = !given.empty() && !read_whole(given, number);
-  tasks::NewRun run = {.name = given, .pool = options.pool};
+  NewRun run = {.name = given, .pool = options.pool};
   runner::PastRun past;
   if (!is_name) {
     Result<runner::PastRun> found = store.run(given);
@@ -170,7 +168,7 @@ Result<TestExit> show_audit(const runner::Store& store, const TestOptions& optio
   }
   const Result<client::Options> cluster = cluster_of_run(options, past);
   RETURN_IF_ERROR(cluster);
-  const Result<verbs::ProofPage> audit = tasks::Calls(*cluster).audit(run);
+  const Result<verbs::ProofPage> audit = Calls(*cluster).audit(run);
   RETURN_IF_ERROR(audit);
   const std::vector<std::string> violations = check_audit(*audit, past.results);
   if (violations.empty()) {
@@ -187,4 +185,4 @@ Result<TestExit> show_audit(const runner::Store& store, const TestOptions& optio
   return TestExit::kFailed;
 }
 
-}  // namespace quorate::cli
+}  // namespace quorate::worker

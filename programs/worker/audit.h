@@ -11,7 +11,7 @@
 #include "programs/worker/drive.h"
 #include "programs/worker/options.h"
 
-namespace quorate::cli {
+namespace quorate::worker {
 
 [[nodiscard]] Result<TestExit> show_audit(const runner::Store& store, const TestOptions& options);
 // Implements `quorate test output`, which fetches the complete output of a test from the worker
@@ -21,7 +21,7 @@ namespace quorate::cli {
 // Checks the cluster's audit records of a test run, and compares them with `results`, the report
 // that the client saved. `results` is empty if that report is not on this machine. Returns one line
 // per violation, or an empty list if everything is consistent.
-[[nodiscard]] std::vector<std::string> check_audit(const tasks::verbs::ProofPage& audit,
+[[nodiscard]] std::vector<std::string> check_audit(const verbs::ProofPage& audit,
                                                    const std::vector<runner::PastResult>& results);
 
-}  // namespace quorate::cli
+}  // namespace quorate::worker

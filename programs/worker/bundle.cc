@@ -18,7 +18,7 @@
 #include "programs/runner/child.h"
 #include "programs/runner/fields.h"
 
-namespace quorate::tasks {
+namespace quorate::worker {
 
 namespace json = boost::json;
 using client::get_bytes;
@@ -153,4 +153,4 @@ bool take_piece(std::string_view& bytes, Piece& piece) {
   return true;
 }
 
-}  // namespace quorate::tasks
+}  // namespace quorate::worker

@@ -13,7 +13,7 @@
 
 #include "base/status.h"
 
-namespace quorate::tasks {
+namespace quorate::worker {
 
 struct BundleFile {
   std::string path;    // absolute, and below one of the roots
@@ -48,4 +48,4 @@ void put_piece(const Piece& piece, std::string& out);
 // Parses the first piece and removes it from `bytes`. Returns false if there is no valid piece.
 [[nodiscard]] bool take_piece(std::string_view& bytes, Piece& piece);
 
-}  // namespace quorate::tasks
+}  // namespace quorate::worker

@@ -8,7 +8,7 @@
 #include "programs/worker/result_text.h"
 #include "service/task/verbs.h"
 
-namespace quorate::tasks {
+namespace quorate::worker {
 
 using runner::TaskUpdate;
 using verbs::Sequence;
@@ -400,9 +400,6 @@ Status Calls::history(const std::string& pool, const std::string& suite, bool fl
   return Status::success();
 }
 
-}  // namespace quorate::tasks
-
-namespace quorate::cli {
 namespace {
 
 Status wrong_amount(std::string_view flag, std::string_view expected) {
@@ -462,4 +459,4 @@ Result<Amounts> read_amounts(std::string_view text, std::string_view flag) {
   return amounts;
 }
 
-}  // namespace quorate::cli
+}  // namespace quorate::worker

@@ -24,7 +24,7 @@
 #include "programs/runner/plan/tracker.h"
 #include "service/task/answers.h"
 
-namespace quorate::tasks {
+namespace quorate::worker {
 
 namespace verbs = service::task;
 
@@ -192,15 +192,11 @@ class Calls {
   const std::function<bool()> is_over_;
 };
 
-}  // namespace quorate::tasks
-
-namespace quorate::cli {
-
 // A list of resources as given on the command line: "cpu=2,memory=4g,gpu=1".
 struct Amounts {
   uint64_t cpu = 1;
   uint64_t memory = 0;  // bytes
-  tasks::Slots slots = {};
+  Slots slots = {};
 };
 
 // Parses a resource list such as "cpu=2,memory=4g". `flag` is the name of the command-line option,
@@ -209,9 +205,9 @@ struct Amounts {
 // Parses a size such as "512m" or "16g" into bytes.
 [[nodiscard]] Result<uint64_t> read_bytes(std::string_view text, std::string_view flag);
 // The valid range for lease durations and task time limits.
-inline constexpr SpanLimits kTaskSpan = {.min = Duration::millis(1),
-                                         .max = Duration::seconds(int64_t{365} * 86'400)};
+inline constexpr cli::SpanLimits kTaskSpan = {.min = Duration::millis(1),
+                                              .max = Duration::seconds(int64_t{365} * 86'400)};
 // Splits a comma-separated list and drops empty items.
 [[nodiscard]] std::vector<std::string> read_names(std::string_view text);
 
-}  // namespace quorate::cli
+}  // namespace quorate::worker

@@ -16,6 +16,7 @@ namespace quorate::cli {
 
 [[nodiscard]] std::span<const Flag> worker_flags();
 [[nodiscard]] std::span<const Flag> exec_flags();
+[[nodiscard]] std::span<const Flag> test_flags();
 
 // `words` are the arguments after "test". Returns the exit code.
 [[nodiscard]] int test_main(const std::vector<std::string>& words);

@@ -13,14 +13,14 @@
 #include "programs/worker/pytest_controller.h"
 #include "programs/worker/terminal.h"
 
-namespace quorate::cli {
+namespace quorate::worker {
 namespace {
 
 using runner::Event;
 using runner::Machine;
 
 // Time between asking tests to stop and killing them.
-constexpr Duration kGrace = Duration::seconds(3);
+constexpr Duration kKillDelay = Duration::seconds(3);
 constexpr int kPytestUsage = 4;  // pytest's exit code for a usage error
 
 class Drive {
@@ -178,7 +178,7 @@ class Drive {
       exit_ = event.ending.exit_code == kPytestUsage ? TestExit::kUsage : TestExit::kInfrastructure;
       run_.interrupt();
       machine_.signal(SIGTERM);
-      kill_at_ = Machine::now() + kGrace;
+      kill_at_ = Machine::now() + kKillDelay;
     }
     std::optional<runner::Report> failure = runner::failure_of_session(event);
     if (failure && kill_at_ == Instant::never()) {
@@ -209,7 +209,7 @@ class Drive {
     }
     if (now >= kill_at_) {
       machine_.signal(SIGKILL);
-      kill_at_ = now + kGrace;
+      kill_at_ = now + kKillDelay;
     }
   }
 
@@ -217,7 +217,7 @@ class Drive {
     exit_ = why;
     run_.interrupt();
     machine_.signal(signal);
-    kill_at_ = Machine::now() + kGrace;
+    kill_at_ = Machine::now() + kKillDelay;
   }
 
   runner::Run& run_;
@@ -251,4 +251,4 @@ Driven drive(runner::Run& run, Terminal& terminal, const DriveOptions& options) 
   return Drive(run, terminal, options).go();
 }
 
-}  // namespace quorate::cli
+}  // namespace quorate::worker

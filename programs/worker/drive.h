@@ -10,7 +10,7 @@
 #include "programs/runner/plan/run.h"
 #include "programs/worker/terminal.h"
 
-namespace quorate::cli {
+namespace quorate::worker {
 
 // Exit codes of `quorate test`. kPassed means that every selected test has run and none failed.
 enum class TestExit : int {
@@ -49,4 +49,4 @@ struct Driven {
 
 [[nodiscard]] Driven drive(runner::Run& run, Terminal& terminal, const DriveOptions& options);
 
-}  // namespace quorate::cli
+}  // namespace quorate::worker

@@ -26,7 +26,7 @@
 #include "programs/worker/payload.h"
 #include "programs/worker/terminal.h"
 
-namespace quorate::cli {
+namespace quorate::worker {
 
 // The maximum size of the input that --stdin forwards. The input is sent inside the task, together
 // with the command and its environment, and the size of a task is limited.
@@ -98,7 +98,7 @@ constexpr Duration kRenewCommand = Duration::seconds(60);
 // Timeout for the request that cancels the command.
 constexpr Duration kCancelCommandTimeout = Duration::seconds(1);
 
-constexpr Flag kExecFlags[] = {
+constexpr cli::Flag kExecFlags[] = {
     {"--needs", "NAME=N,...", "required resources, such as cpu=2,memory=4g,gpu=1"},
     {"--pool", "POOL", "the worker pool to run in (default: 'default')"},
     {"--labels", "NAME,...", "run only on a worker with all of these labels"},
@@ -122,8 +122,8 @@ Examples:
   ls *.wav | xargs -P 20 -I {} quorate exec -- flac {})";
 
 struct Remote {
-  tasks::NewRun run;
-  tasks::NewTask task;
+  NewRun run;
+  NewTask task;
   std::string key;
   std::optional<Duration> wait;  // maximum time to wait for a worker
 };
@@ -132,7 +132,7 @@ struct Remote {
 // command. The first signal cancels the command; a second signal exits this process immediately.
 class Watcher {
  public:
-  Watcher(const client::Options& options, const tasks::NewRun& run) : run_(run) {
+  Watcher(const client::Options& options, const NewRun& run) : run_(run) {
     sigemptyset(&awaited_);
     for (const int number : {SIGINT, SIGTERM, SIGHUP, SIGPIPE}) {
       sigaddset(&awaited_, number);
@@ -156,7 +156,7 @@ class Watcher {
  private:
   void cancel(client::Options options) {
     options.timeout = kCancelCommandTimeout;
-    const Status status = tasks::Calls(options).cancel(run_, "interrupted");
+    const Status status = Calls(options).cancel(run_, "interrupted");
     if (!status.ok() && status.code() != Code::kNotFound) {
       constexpr std::string_view kWhy =
           "quorate: the cluster does not respond; it will cancel the command itself\n";
@@ -166,7 +166,7 @@ class Watcher {
   }
 
   void watch(const client::Options& options) {
-    tasks::Calls calls(options);
+    Calls calls(options);
     const Instant began = Machine::now();
     const timespec pause = {kRenewCommand.millis() / 1'000, 0};
     while (!ends_) {
@@ -187,7 +187,7 @@ class Watcher {
     }
   }
 
-  const tasks::NewRun& run_;
+  const NewRun& run_;
   sigset_t awaited_ = {};
   std::atomic<int> signal_ = 0;
   std::atomic<bool> ends_ = false;
@@ -197,7 +197,7 @@ class Watcher {
 // Submits the command and follows it until it ends. go() returns the exit code.
 class Conversation {
  public:
-  Conversation(Session& session, const Remote& remote)
+  Conversation(cli::Session& session, const Remote& remote)
       : session_(session),
         remote_(remote),
         calls_(session.client_options()),
@@ -236,7 +236,7 @@ class Conversation {
       const bool is_first = !std::exchange(has_asked_, true);
       const Duration pause =
           is_running ? kWaitForCommand : std::min(has_said_ ? kWaitForCommand : kSilence, left());
-      const Result<tasks::RunEvents> events =
+      const Result<RunEvents> events =
           is_first ? calls_.ends(remote_.run, after, kShort)
                    : calls_.events(remote_.run, after, is_reading ? kShortPoll : pause);
       if (!events.ok()) {
@@ -279,7 +279,7 @@ class Conversation {
   }
 
  private:
-  using Read = tasks::LiveOutput::Read;
+  using Read = LiveOutput::Read;
 
   // Submits the command, and retries if the outcome is unknown. A retry cannot run the command
   // twice: it is always submitted as task 1 of the same run, so the cluster ignores a duplicate.
@@ -345,9 +345,9 @@ class Conversation {
       return;
     }
     const Result<runner::TaskUpdate> details = calls_.details(remote_.run, 1);
-    const tasks::Rest rest = tasks::rest_of_output(
-        details.ok() && details->report ? details->report->output : std::string(),
-        newest_.output_size, shown);
+    const Rest rest =
+        rest_of_output(details.ok() && details->report ? details->report->output : std::string(),
+                       newest_.output_size, shown);
     (void)write_all(STDOUT_FILENO, rest.text);
     if (rest.missing > 0 || !details.ok()) {
       say((details.ok() ? std::to_string(rest.missing) + " bytes" : std::string("The last bytes")) +
@@ -399,12 +399,12 @@ class Conversation {
     return static_cast<int>(report.code);
   }
 
-  Session& session_;
+  cli::Session& session_;
   const Remote& remote_;
-  tasks::Calls calls_;
+  Calls calls_;
   const Instant began_ = Machine::now();
   Watcher watcher_;
-  tasks::LiveOutput live_;
+  LiveOutput live_;
   TaskUpdate newest_;
   std::string address_;          // address of the task's worker
   std::string attempt_;          // the attempt whose output is being read
@@ -413,7 +413,7 @@ class Conversation {
   bool has_said_ = false;
 };
 
-Result<Remote> remote_of(const Arguments& arguments) {
+Result<Remote> remote_of(const cli::Arguments& arguments) {
   Remote remote;
   const Result<Amounts> needs = read_amounts(arguments.value("--needs").value_or(""), "--needs");
   RETURN_IF_ERROR(needs);
@@ -422,14 +422,14 @@ Result<Remote> remote_of(const Arguments& arguments) {
   remote.run.pool = arguments.value("--pool").value_or("default");
   remote.run.keep = kKeepCommand;
   remote.run.time_limit = kClusterAbsenceMax;
-  tasks::Shared shared;
+  Shared shared;
   std::error_code error;
   const std::string here = std::filesystem::current_path(error).string();
   shared.folder =
       std::filesystem::weakly_canonical(arguments.value("--dir").value_or(here), error).string();
-  shared.environment = tasks::environment_to_send(arguments.value("--env").value_or("all"));
+  shared.environment = environment_to_send(arguments.value("--env").value_or("all"));
   shared.key = remote.key;
-  tasks::Payload payload;
+  Payload payload;
   payload.command.words = arguments.words;
   payload.separates_errors = true;
   for (const std::string& word : payload.command.words) {
@@ -450,40 +450,44 @@ Result<Remote> remote_of(const Arguments& arguments) {
   remote.task.slots = needs->slots;
   remote.task.labels = read_names(arguments.value("--labels").value_or(""));
   if (const auto text = arguments.value("--time-limit")) {
-    const Result<Duration> limit = parse_span(*text, "--time-limit", kTaskSpan);
+    const Result<Duration> limit = cli::parse_span(*text, "--time-limit", kTaskSpan);
     RETURN_IF_ERROR(limit);
     remote.task.time_limit = *limit;
   }
   if (const auto text = arguments.value("--wait")) {
-    const Result<Duration> wait = parse_span(*text, "--wait");
+    const Result<Duration> wait = cli::parse_span(*text, "--wait");
     RETURN_IF_ERROR(wait);
     remote.wait = *wait;
   }
   return remote;
 }
 
-Exit run_exec(Session& session) {
+cli::Exit run_exec(cli::Session& session) {
   const Result<Remote> remote = remote_of(session.arguments());
   if (!remote.ok()) {
     (void)session.usage_error(remote.status().message());
-    return static_cast<Exit>(kNotRun);
+    return static_cast<cli::Exit>(kNotRun);
   }
-  return static_cast<Exit>(Conversation(session, *remote).go());
+  return static_cast<cli::Exit>(Conversation(session, *remote).go());
 }
 
 }  // namespace
 
-std::span<const Flag> exec_flags() { return kExecFlags; }
+}  // namespace quorate::worker
+
+namespace quorate::cli {
+
+std::span<const Flag> exec_flags() { return worker::kExecFlags; }
 
 Exit exec_main(const std::vector<std::string>& words, Io& io) {
   static constexpr Command kCommand = {"exec",
                                        "[FLAGS] -- COMMAND...",
                                        "Run a command on some worker of a cluster.",
-                                       kExecHelp,
-                                       kExecFlags,
+                                       worker::kExecHelp,
+                                       worker::kExecFlags,
                                        1,
                                        SIZE_MAX,
-                                       run_exec};
+                                       worker::run_exec};
   const Exit exit = run_single(kCommand, words, io);
   return exit;
 }

@@ -14,7 +14,7 @@
 #include "programs/runner/child.h"
 #include "programs/runner/glob.h"
 
-namespace quorate::tasks {
+namespace quorate::worker {
 
 Status Collector::fetch(const KeyedStream& worker) {
   std::string request = "made " + folder_;
@@ -92,7 +92,7 @@ constexpr int kWaitsForSessions = 8;
 constexpr Duration kForFiles = Duration::seconds(30);
 constexpr size_t kMessageBytes = 4 * 1024 * 1024;
 constexpr int kTriesMax = 20;
-constexpr Duration kPause = Duration::millis(300);
+constexpr Duration kSenderPause = Duration::millis(300);
 constexpr Duration kResendInterval = Duration::seconds(5);
 // Timeout for upload requests. It is long because the worker copies the whole project before it
 // responds to the last request.
@@ -193,7 +193,7 @@ void FileSender::serve_one(const std::string& address, const std::string& run) {
   Status status = send(address, run);
   // The first attempts may fail. The worker needs the run's secret key to accept our TLS
   // connection, and it learns that key only when its first task arrives from the cluster.
-  for (int tries = 1; !status.ok() && tries < kTriesMax && !ends_within(kPause); ++tries) {
+  for (int tries = 1; !status.ok() && tries < kTriesMax && !ends_within(kSenderPause); ++tries) {
     status = send(address, run);
   }
   if (!status.ok()) {
@@ -286,4 +286,4 @@ Status FileSender::send_contents(const KeyedStream& worker, const Files& files,
   return Status::success();
 }
 
-}  // namespace quorate::tasks
+}  // namespace quorate::worker

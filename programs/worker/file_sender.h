@@ -18,7 +18,7 @@
 #include "programs/worker/bundle.h"
 #include "programs/worker/keyed_stream.h"
 
-namespace quorate::tasks {
+namespace quorate::worker {
 
 // Downloads the files that tests created or changed on workers, for --collect.
 class Collector {
@@ -106,4 +106,4 @@ class FileSender {
   std::vector<std::thread> threads_;
 };
 
-}  // namespace quorate::tasks
+}  // namespace quorate::worker

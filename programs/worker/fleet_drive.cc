@@ -35,7 +35,7 @@
 #include "programs/worker/sources.h"
 #include "programs/worker/terminal.h"
 
-namespace quorate::cli {
+namespace quorate::worker {
 
 // The changes that RunFollower has seen since the last drain_updates().
 struct FleetUpdates {
@@ -54,8 +54,8 @@ class RunFollower {
  public:
   // `wake` is an eventfd that is signalled when there are updates. `files` must outlive this
   // object.
-  RunFollower(const client::Options& options, tasks::NewRun run, std::string key, int wake,
-              tasks::FileSender& files)
+  RunFollower(const client::Options& options, NewRun run, std::string key, int wake,
+              FileSender& files)
       : options_(options), run_(std::move(run)), key_(std::move(key)), wake_(wake), files_(files) {}
   ~RunFollower();
   RunFollower(const RunFollower&) = delete;
@@ -69,22 +69,22 @@ class RunFollower {
   void expect_many_results(runner::TaskPosition task);
   // Fetches the state of the workers from the cluster, for the next drain_updates(). A background
   // thread calls this periodically.
-  void poll_workers(tasks::Calls& calls);
+  void poll_workers(Calls& calls);
   [[nodiscard]] FleetUpdates drain_updates();
 
  private:
   [[nodiscard]] bool has_ended();
   void follow_tasks();
   void follow_workers();
-  void complete(tasks::Calls& calls, runner::TaskUpdate& update, const std::string& address);
+  void complete(Calls& calls, runner::TaskUpdate& update, const std::string& address);
   void add(std::vector<runner::TaskUpdate> tasks, bool has_ended);
   void fail(const Status& status);
 
   const client::Options options_;
-  const tasks::NewRun run_;
+  const NewRun run_;
   const std::string key_;
   const int wake_;
-  tasks::FileSender& files_;
+  FileSender& files_;
   std::mutex poll_mutex_;        // guards unfit_; acquired before mutex_
   std::set<std::string> unfit_;  // errors that were already reported
   std::mutex mutex_;             // guards everything below
@@ -113,12 +113,11 @@ constexpr Duration kForText = Duration::seconds(5);
 // cluster's size limits, such as long result lists. Returns "" if the fetch fails.
 std::string fetch_text(const std::string& address, const std::string& run, const std::string& key,
                        std::string_view name) {
-  const Result<tasks::KeyedStream> worker =
-      tasks::KeyedStream::connect(address, run, key, kForText);
+  const Result<KeyedStream> worker = KeyedStream::connect(address, run, key, kForText);
   const Result<std::string> said =
       worker.ok() ? worker->ask("text " + std::string(name)) : Result<std::string>(worker.status());
-  if (said.ok() && said->starts_with(tasks::kPieceMark)) {
-    return said->substr(tasks::kPieceMark.size());
+  if (said.ok() && said->starts_with(kPieceMark)) {
+    return said->substr(kPieceMark.size());
   }
   return "";
 }
@@ -176,11 +175,11 @@ bool RunFollower::has_ended() {
 }
 
 void RunFollower::follow_tasks() {
-  tasks::Calls calls(options_, [this] { return has_ended(); });
+  Calls calls(options_, [this] { return has_ended(); });
   const Instant began = Machine::now();
   Instant heard_at = began;
   for (uint64_t after = 0; !has_ended();) {
-    Result<tasks::RunEvents> events = calls.events(run_, after, kWait);
+    Result<RunEvents> events = calls.events(run_, after, kWait);
     if (!events.ok()) {
       const bool may_pass = row_of(events.status().code()).retry != Retry::kNo;
       if (!may_pass || Machine::now() - heard_at > options_.timeout) {
@@ -207,7 +206,7 @@ void RunFollower::follow_tasks() {
 
 // The cluster's events do not include a task's output. This function adds it to `update` where it
 // is needed: for failed or flaky tasks, and for tasks whose output encodes several test results.
-void RunFollower::complete(tasks::Calls& calls, TaskUpdate& update, const std::string& address) {
+void RunFollower::complete(Calls& calls, TaskUpdate& update, const std::string& address) {
   if (update.state != TaskUpdate::State::kEnded || !update.report) {
     return;
   }
@@ -228,15 +227,15 @@ void RunFollower::complete(tasks::Calls& calls, TaskUpdate& update, const std::s
     // The cluster limits the size of a result. If the worker had to shorten the list of test
     // results for that reason, fetch the complete list directly from the worker.
     std::string whole;
-    if (tasks::is_partial(update.report->output)) {
-      whole = fetch_text(address, tasks::run_of(update.attempt), key_, update.attempt);
+    if (is_partial(update.report->output)) {
+      whole = fetch_text(address, run_of(update.attempt), key_, update.attempt);
     }
-    update.records = tasks::unpack_records(whole.empty() ? update.report->output : whole);
+    update.records = unpack_records(whole.empty() ? update.report->output : whole);
     update.has_records = !update.records.empty() || update.report->output.empty();
   }
 }
 
-void RunFollower::poll_workers(tasks::Calls& calls) {
+void RunFollower::poll_workers(Calls& calls) {
   const std::lock_guard polling(poll_mutex_);
   Result<std::vector<runner::WorkerState>> workers = calls.workers(run_.pool);
   const auto run = calls.info(run_);
@@ -257,8 +256,8 @@ void RunFollower::poll_workers(tasks::Calls& calls) {
       text += "Excluding worker " + runner::plain_text(line) + "\n";
       std::string output;
       if (worker != workers->end()) {
-        output = fetch_text(worker->address, std::to_string(run->number.value()), key_,
-                            tasks::kDefectText);
+        output =
+            fetch_text(worker->address, std::to_string(run->number.value()), key_, kDefectText);
       }
       for (const std::string& each : runner::lines_of(output)) {
         text += "    " + runner::plain_text(each) + "\n";
@@ -277,7 +276,7 @@ void RunFollower::poll_workers(tasks::Calls& calls) {
 void RunFollower::follow_workers() {
   client::Options options = options_;
   options.timeout = Duration::seconds(5);
-  tasks::Calls calls(options, [this] { return has_ended(); });
+  Calls calls(options, [this] { return has_ended(); });
   const Instant began = Machine::now();
   Instant renewed_at = began;
   std::unique_lock lock(mutex_);
@@ -314,7 +313,7 @@ constexpr Duration kCancelTimeout = Duration::seconds(1);
 // Tests that pytest collects within this interval are submitted as one batch.
 constexpr Duration kGather = Duration::millis(50);
 
-client::Options with_timeouts(client::Options options) {
+client::Options with_fleet_timeouts(client::Options options) {
   options.timeout = std::max(options.timeout, kClusterTimeout);
   return options;
 }
@@ -335,7 +334,7 @@ class FleetDrive {
   FleetDrive(runner::Tracker& tracker, Terminal& terminal, const FleetOptions& options)
       : tracker_(tracker),
         options_(options),
-        client_(with_timeouts(options.client)),
+        client_(with_fleet_timeouts(options.client)),
         key_(client::new_idempotency_key()),
         began_(Machine::now()),
         display_(tracker, terminal, began_),
@@ -397,9 +396,9 @@ class FleetDrive {
 
   void describe_run() {
     std::error_code error;
-    tasks::Shared shared;
+    Shared shared;
     shared.folder = fs::current_path(error).string();
-    shared.environment = tasks::environment_to_send("all");
+    shared.environment = environment_to_send("all");
     shared.marker = marker_.path();
     shared.key = key_;
     shared.drops_output_of_successes = true;
@@ -422,7 +421,7 @@ class FleetDrive {
     follower_ = std::make_unique<RunFollower>(client_, run_, key_, wake_.get(), files_);
   }
 
-  [[nodiscard]] Result<tasks::Bundle> list_files() const {
+  [[nodiscard]] Result<Bundle> list_files() const {
     const TestOptions& test = options_.test;
     const Project& project = options_.project;
     std::vector<std::string> more = test.tool == "gtest" ? test.words : std::vector<std::string>();
@@ -433,7 +432,7 @@ class FleetDrive {
     // If pytest's root directory (rootdir) contains the project root, send that larger tree.
     const std::string& root = controller_ ? controller_->root() : options_.pytest_root;
     const bool is_higher = !root.empty() && project.root.starts_with(root + "/");
-    tasks::ProjectParts parts;
+    ProjectParts parts;
     parts.build_tree = build_tree_of(test);
     parts.needed = std::move(more);
     parts.root = is_higher ? root : project.root;
@@ -446,7 +445,7 @@ class FleetDrive {
       }
       parts.test_paths = adapter->test_paths;
     }
-    return tasks::list_project(parts);
+    return list_project(parts);
   }
 
   // ---- start ------------------------------------------------------------------------------------
@@ -532,7 +531,7 @@ class FleetDrive {
   // batch.
   void submit(std::vector<FleetTask> tasks, bool are_repeated = false) {
     const bool is_last = !options_.pytest;
-    std::vector<tasks::NewTask> batch;
+    std::vector<NewTask> batch;
     size_t bytes = 0;
     for (FleetTask& each : tasks) {
       if (each.task.expected == Duration()) {
@@ -560,7 +559,7 @@ class FleetDrive {
     }
   }
 
-  void send(std::vector<tasks::NewTask> batch, bool is_last) {
+  void send(std::vector<NewTask> batch, bool is_last) {
     if (exit_ != TestExit::kPassed) {
       return;  // an earlier batch failed, or the run was cancelled
     }
@@ -708,7 +707,7 @@ class FleetDrive {
   bool cancel_in_cluster(const std::string& reason) {
     client::Options options = client_;
     options.timeout = kCancelTimeout;
-    const Status status = tasks::Calls(options, runner::Signals::has_any).cancel(run_, reason);
+    const Status status = Calls(options, runner::Signals::has_any).cancel(run_, reason);
     if (!status.ok() && status.code() != Code::kNotFound && !runner::Signals::has_any()) {
       display_.print("The cluster does not respond. It will cancel the run itself within " +
                      std::to_string(kAbsenceMax.millis() / 60'000) + " minutes.\n");
@@ -757,7 +756,7 @@ class FleetDrive {
   // after the last test.
   void end_sessions() {
     size_t number = 0;
-    const tasks::SessionEnds ends = files_.end_sessions();
+    const SessionEnds ends = files_.end_sessions();
     for (const std::string& error : ends.errors) {
       runner::Report report;
       report.outcome = runner::Outcome::kFailed;
@@ -780,7 +779,7 @@ class FleetDrive {
     std::string text = follower_->drain_updates().unfit;
     if (!options_.test.collect.empty()) {
       std::error_code error;
-      tasks::Collector collector(fs::current_path(error), options_.test.collect);
+      Collector collector(fs::current_path(error), options_.test.collect);
       files_.collect(collector);
       for (const std::string& problem : files_.take_problems()) {
         text += problem + "\n";
@@ -817,7 +816,7 @@ class FleetDrive {
   const FleetOptions& options_;
   const client::Options client_;
   const std::string key_;
-  const tasks::Marker marker_;
+  const Marker marker_;
   const Instant began_;
   Display display_;
   // Declared before the members that start threads, so that those threads inherit its signal mask.
@@ -826,12 +825,12 @@ class FleetDrive {
   std::optional<PytestController> controller_;
   std::unique_ptr<PytestLister> lister_;
   Machine machine_;
-  tasks::Calls calls_;
-  tasks::NewRun run_;
+  Calls calls_;
+  NewRun run_;
   std::map<std::string, Duration> times_;
   // The submitted pytest tasks, kept in case their tests must be repeated.
   std::vector<FleetTask> files_of_pytest_;
-  tasks::FileSender files_{key_, [this] { return list_files(); }};
+  FileSender files_{key_, [this] { return list_files(); }};
   std::unique_ptr<RunFollower> follower_;
   uint64_t next_position_ = 1;
   bool may_exist_ = false;  // the run may exist in the cluster
@@ -852,4 +851,4 @@ FleetRun drive_fleet(runner::Tracker& tracker, Terminal& terminal, const FleetOp
   return FleetDrive(tracker, terminal, options).go();
 }
 
-}  // namespace quorate::cli
+}  // namespace quorate::worker

@@ -18,7 +18,7 @@
 #include "programs/worker/options.h"
 #include "programs/worker/project.h"
 
-namespace quorate::cli {
+namespace quorate::worker {
 
 struct FleetOptions {
   client::Options client;
@@ -43,4 +43,4 @@ struct FleetRun {
 [[nodiscard]] FleetRun drive_fleet(runner::Tracker& tracker, Terminal& terminal,
                                    const FleetOptions& options);
 
-}  // namespace quorate::cli
+}  // namespace quorate::worker

@@ -8,7 +8,7 @@
 #include "programs/runner/plan/schedule.h"
 #include "programs/worker/payload.h"
 
-namespace quorate::cli {
+namespace quorate::worker {
 namespace {
 
 using runner::Found;
@@ -130,7 +130,7 @@ class Planner {
     return order;
   }
 
-  void add_needs(const Test& test, tasks::NewTask& task) const {
+  void add_needs(const Test& test, NewTask& task) const {
     task.cpu = std::max<uint64_t>(task.cpu, std::min(test.slots, cpu_max_));
     task.is_alone = task.is_alone || test.is_serial;
     for (const std::string& lock : test.locks) {
@@ -139,7 +139,7 @@ class Planner {
         task.locks.push_back(name);
       }
     }
-    tasks::Slots slots;
+    Slots slots;
     for (const runner::ResourceGroup& group : resources_of(test)) {
       for (const runner::Requirement& each : group) {
         slots[each.type] += each.slots;
@@ -159,7 +159,7 @@ class Planner {
   }
 
   [[nodiscard]] FleetTask suite(const Test& test) const {
-    tasks::Payload payload;
+    Payload payload;
     payload.command = test.command;
     payload.retries = options_.retries;
     FleetTask task;
@@ -178,7 +178,7 @@ class Planner {
     if (!test.command.adapter.empty()) {
       return suite(test);
     }
-    tasks::Payload payload;
+    Payload payload;
     payload.command = test.command;
     payload.command.time_limit = {};
     payload.resources = resources_of(test);
@@ -204,7 +204,7 @@ class Planner {
   // largest worker's CPUs, which leaves room for other tasks.
   [[nodiscard]] FleetTask together(const std::vector<TestId>& ids) const {
     FleetTask task;
-    tasks::Payload payload;
+    Payload payload;
     std::map<TestId, TestId> numbers;
     for (const TestId id : ids) {
       numbers.emplace(id, static_cast<TestId>(numbers.size()));
@@ -261,7 +261,7 @@ std::vector<FleetTask> plan_pytest(const std::string& file, const std::vector<st
   std::vector<FleetTask> all;
   for (size_t at = 0; at < tests.size(); ++at) {
     FleetTask& task = all.emplace_back(plan_pytest_file(file, options, false));
-    tasks::Payload payload;
+    Payload payload;
     payload.file = file;
     payload.test = tests[at];
     payload.is_listed = !options.only;
@@ -279,7 +279,7 @@ std::vector<FleetTask> plan_pytest(const std::string& file, const std::vector<st
 }
 
 FleetTask plan_pytest_file(const std::string& file, const TestOptions& options, bool is_listed) {
-  tasks::Payload payload;
+  Payload payload;
   payload.file = file;
   payload.is_listed = is_listed;
   payload.retries = options.retries;
@@ -309,4 +309,4 @@ std::vector<FleetTask> tasks_with(const std::vector<FleetTask>& tasks,
   return found;
 }
 
-}  // namespace quorate::cli
+}  // namespace quorate::worker

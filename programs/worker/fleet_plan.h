@@ -14,10 +14,10 @@
 #include "programs/worker/calls.h"
 #include "programs/worker/options.h"
 
-namespace quorate::cli {
+namespace quorate::worker {
 
 struct FleetTask {
-  tasks::NewTask task;
+  NewTask task;
   // The names of the task's tests. Empty if they become known only when the worker runs the task.
   std::vector<std::string> tests;
   bool has_many_results = false;
@@ -50,4 +50,4 @@ struct FleetPlan {
 [[nodiscard]] std::vector<FleetTask> tasks_with(const std::vector<FleetTask>& tasks,
                                                 const std::vector<std::string>& tests);
 
-}  // namespace quorate::cli
+}  // namespace quorate::worker

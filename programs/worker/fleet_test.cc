@@ -6,7 +6,7 @@
 #include "programs/worker/fleet_plan.h"
 #include "programs/worker/payload.h"
 
-namespace quorate::cli {
+namespace quorate::worker {
 namespace {
 
 runner::Test test_of(const std::string& name) {
@@ -55,7 +55,7 @@ TEST(fleet_plan, tests_that_share_a_fixture_are_one_task) {
   EXPECT_TRUE(group.has_many_results);
   EXPECT_EQ(group.task.locks, std::vector<std::string>{"db"});
   EXPECT_EQ(group.task.retries, std::optional<uint64_t>(0)) << "the worker repeats single tests";
-  const Result<tasks::Payload> payload = tasks::read_payload(group.task.payload);
+  const Result<Payload> payload = read_payload(group.task.payload);
   ASSERT_TRUE(payload.ok());
   EXPECT_EQ(payload->retries, 2U);
   EXPECT_EQ(payload->group[2].after, std::vector<runner::TestId>{1});
@@ -68,13 +68,13 @@ TEST(fleet_plan, no_test_needs_more_than_the_largest_worker_has) {
   EXPECT_EQ(plan_tasks(found, {}, 8).tasks[0].task.cpu, 8U);
 }
 
-using tasks::verbs::ProofPage;
-using tasks::verbs::Sequence;
-using tasks::verbs::TaskNumber;
-using tasks::verbs::Verdict;
+using verbs::ProofPage;
+using verbs::Sequence;
+using verbs::TaskNumber;
+using verbs::Verdict;
 
 ProofPage good_audit() {
-  return {tasks::verbs::RunState::kEnded,
+  return {verbs::RunState::kEnded,
           2,
           2,
           {{TaskNumber(1), Verdict::kPassed, Sequence(10), Sequence(12), 1, 0},
@@ -110,4 +110,4 @@ TEST(audit, finds_lost_and_doubled_tasks) {
 }
 
 }  // namespace
-}  // namespace quorate::cli
+}  // namespace quorate::worker

@@ -299,7 +299,7 @@ bool Inputs::has_contents(const std::string& digest) {
     std::error_code error;
     return fs::exists(path_of(digest), error);
   }
-  if (tasks::digest_of_file(path_of(digest)) != digest) {
+  if (digest_of_file(path_of(digest)) != digest) {
     return false;
   }
   if (verified_.size() >= kVerifiedMax) {
@@ -319,24 +319,24 @@ bool Inputs::is_wanted(const std::string& run) {
   return found->second.state == State::kMissing;
 }
 
-Result<tasks::Bundle> Inputs::find_made(const std::string& run, const std::string& folder,
-                                        const std::vector<std::string>& globs) const {
+Result<Bundle> Inputs::find_made(const std::string& run, const std::string& folder,
+                                 const std::vector<std::string>& globs) const {
   std::unique_lock lock(mutex_);
   const auto found = runs_.find(run);
   if (found == runs_.end() || !found->second.sent) {
     return wrong("the worker no longer has the files of the run");
   }
   const std::string own = own_path(found->second.places, folder);
-  const std::shared_ptr<const tasks::Bundle> sent = found->second.sent;
+  const std::shared_ptr<const Bundle> sent = found->second.sent;
   lock.unlock();
   std::map<std::string, std::string> known;
-  for (const tasks::BundleFile& file : sent->files) {
+  for (const BundleFile& file : sent->files) {
     known.emplace(file.path, file.digest);
   }
-  tasks::Bundle made = {{folder}, {}};
+  Bundle made = {{folder}, {}};
   for (const std::string& glob : globs) {
     for (const std::string& name : runner::expand_glob(own, glob)) {
-      tasks::BundleFile file = tasks::describe(own + "/" + name);
+      BundleFile file = describe(own + "/" + name);
       file.path = folder + "/" + name;
       if (!file.digest.empty() && std::exchange(known[file.path], file.digest) != file.digest) {
         made.files.push_back(std::move(file));
@@ -377,7 +377,7 @@ bool Inputs::hear(const std::string& name) {
 }
 
 Result<std::vector<std::string>> Inputs::take_list(const std::string& name, std::string_view text) {
-  Result<tasks::Bundle> bundle = tasks::read_bundle(text);
+  Result<Bundle> bundle = read_bundle(text);
   RETURN_IF_ERROR(bundle);
   const std::lock_guard lock(receiving_);
   std::erase_if(uploads_, [this](const auto& each) { return key_of(each.first).empty(); });
@@ -386,7 +386,7 @@ Result<std::vector<std::string>> Inputs::take_list(const std::string& name, std:
   }
   Upload& upload = uploads_[name];
   upload = {std::move(*bundle), {}};
-  for (const tasks::BundleFile& file : upload.bundle.files) {
+  for (const BundleFile& file : upload.bundle.files) {
     if (!file.link.empty()) {
       continue;
     }
@@ -411,14 +411,14 @@ Result<std::vector<std::string>> Inputs::take_list(const std::string& name, std:
 Status Inputs::take_contents(const std::string& name, std::string_view pieces) {
   const std::lock_guard lock(receiving_);
   while (!pieces.empty()) {
-    tasks::Piece piece;
+    Piece piece;
     if (!hear(name) || !uploads_.contains(name)) {
       return nobody_waits();
     }
-    if (!tasks::take_piece(pieces, piece)) {
+    if (!take_piece(pieces, piece)) {
       return wrong("a file chunk must be a line \"DIGEST OFFSET SIZE\" followed by SIZE bytes");
     }
-    RETURN_IF_ERROR(take_piece(name, piece));
+    RETURN_IF_ERROR(store_piece(name, piece));
   }
   const auto upload = uploads_.find(name);
   if (upload != uploads_.end() && upload->second.missing.empty()) {
@@ -427,7 +427,7 @@ Status Inputs::take_contents(const std::string& name, std::string_view pieces) {
   return Status::success();
 }
 
-Status Inputs::take_piece(const std::string& name, const tasks::Piece& piece) {
+Status Inputs::store_piece(const std::string& name, const Piece& piece) {
   std::map<std::string, uint64_t>& all = uploads_[name].missing;
   const auto missing = all.find(std::string(piece.digest));
   if (missing == all.end()) {
@@ -447,7 +447,7 @@ Status Inputs::take_piece(const std::string& name, const tasks::Piece& piece) {
   if (piece.offset + piece.bytes.size() < missing->second) {
     return Status::success();
   }
-  if (tasks::digest_of_file(part) != piece.digest) {
+  if (digest_of_file(part) != piece.digest) {
     fs::remove(part, error);
     return refuse_changed(name, piece.digest);
   }
@@ -460,7 +460,7 @@ Status Inputs::take_piece(const std::string& name, const tasks::Piece& piece) {
 // client then uploads it again. After kChangesMax mismatches the upload fails for good, so that
 // tasks do not wait forever for a file that keeps changing.
 Status Inputs::refuse_changed(const std::string& name, std::string_view digest) {
-  const std::vector<tasks::BundleFile>& files = uploads_[name].bundle.files;
+  const std::vector<BundleFile>& files = uploads_[name].bundle.files;
   const auto file = std::find_if(files.begin(), files.end(),
                                  [&](const auto& each) { return each.digest == digest; });
   const Status changed =
@@ -480,7 +480,7 @@ Status Inputs::refuse_changed(const std::string& name, std::string_view digest) 
 // Copies the run's files from the cache into its own directory tree, and creates the mount
 // namespace in which they appear at the client's paths.
 // REQUIRES: receiving_ is held, and all contents are in the cache.
-void Inputs::finish(const std::string& name, const tasks::Bundle& bundle) {
+void Inputs::finish(const std::string& name, const Bundle& bundle) {
   const Status copied = copy_files(name, bundle);
   std::vector<Place> places;
   for (size_t at = 0; at < bundle.roots.size(); ++at) {
@@ -493,14 +493,14 @@ void Inputs::finish(const std::string& name, const tasks::Bundle& bundle) {
     const std::lock_guard lock(mutex_);
     if (const auto run = runs_.find(name); run != runs_.end()) {
       run->second.places = std::move(places);
-      run->second.sent = std::make_shared<const tasks::Bundle>(bundle);
+      run->second.sent = std::make_shared<const Bundle>(bundle);
     }
   }
   uploads_.erase(name);
   // Trim the cache, but keep the contents that unfinished uploads of other runs rely on.
   std::set<std::string> used;
   for (const auto& [run, upload] : uploads_) {
-    for (const tasks::BundleFile& file : upload.bundle.files) {
+    for (const BundleFile& file : upload.bundle.files) {
       used.insert(file.digest);
     }
   }
@@ -522,7 +522,7 @@ void Inputs::set_view(const std::string& name, Result<std::vector<runner::Descri
   }
 }
 
-Status Inputs::copy_files(const std::string& name, const tasks::Bundle& bundle) const {
+Status Inputs::copy_files(const std::string& name, const Bundle& bundle) const {
   std::error_code error;
   for (size_t at = 0; at < bundle.roots.size() && !error; ++at) {
     fs::create_directories(tree_of(name) + "/" + std::to_string(at), error);

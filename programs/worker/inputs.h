@@ -86,8 +86,8 @@ class Inputs {
   [[nodiscard]] Status take_contents(const std::string& run, std::string_view pieces);
   // Returns the files that the run's tests created or modified, for --collect. Only files below
   // `folder` that match one of `globs` are included.
-  [[nodiscard]] Result<tasks::Bundle> find_made(const std::string& run, const std::string& folder,
-                                                const std::vector<std::string>& globs) const;
+  [[nodiscard]] Result<Bundle> find_made(const std::string& run, const std::string& folder,
+                                         const std::vector<std::string>& globs) const;
   // Returns a chunk of one of the run's files, or "" at the end of the file or on error.
   [[nodiscard]] std::string read(const std::string& run, const std::string& path,
                                  uint64_t offset) const;
@@ -102,11 +102,11 @@ class Inputs {
     Instant heard_at = {};
     Instant used_at = {};
     std::vector<Place> places = {};
-    std::shared_ptr<const tasks::Bundle> sent = {};
+    std::shared_ptr<const Bundle> sent = {};
     bool is_set_up = false;
   };
   struct Upload {
-    tasks::Bundle bundle = {};
+    Bundle bundle = {};
     // The size of each file that has not been uploaded yet, keyed by digest.
     std::map<std::string, uint64_t> missing = {};
   };
@@ -115,13 +115,13 @@ class Inputs {
   [[nodiscard]] bool has_contents(const std::string& digest);
   [[nodiscard]] std::string tree_of(const std::string& run) const { return trees_ + "/" + run; }
   [[nodiscard]] bool hear(const std::string& run);
-  [[nodiscard]] Status take_piece(const std::string& run, const tasks::Piece& piece);
+  [[nodiscard]] Status store_piece(const std::string& run, const Piece& piece);
   [[nodiscard]] Status refuse_changed(const std::string& name, std::string_view digest);
-  void finish(const std::string& name, const tasks::Bundle& bundle);
+  void finish(const std::string& name, const Bundle& bundle);
   // Stores the namespaces in which the run's files are mounted, and marks the files as ready. If
   // `view` is an error, marks them as failed instead.
   void set_view(const std::string& name, Result<std::vector<runner::Descriptor>> view);
-  [[nodiscard]] Status copy_files(const std::string& name, const tasks::Bundle& bundle) const;
+  [[nodiscard]] Status copy_files(const std::string& name, const Bundle& bundle) const;
 
   const std::string contents_;
   const std::string trees_;

@@ -15,14 +15,13 @@ using runner::Outcome;
 using runner::Record;
 using runner::Report;
 using runner::Test;
-using tasks::TaskResult;
 
-Job::Job(const tasks::Shared& shared, std::vector<tasks::Lease> leases,
+Job::Job(const Shared& shared, std::vector<Lease> leases,
          const std::vector<std::string>& environment)
     : shared_(shared), environment_(environment), batch_(runner::batch_of(leases.front().attempt)) {
-  for (tasks::Lease& lease : leases) {
+  for (Lease& lease : leases) {
     Task& task = tasks_.emplace_back();
-    Result<tasks::Payload> payload = tasks::read_payload(lease.payload);
+    Result<Payload> payload = read_payload(lease.payload);
     if (!payload.ok()) {
       task.error = payload.status().message();
     } else if (!payload->file.empty() && shared_.pytest.empty()) {
@@ -50,7 +49,7 @@ Job::Job(const tasks::Shared& shared, std::vector<tasks::Lease> leases,
 }
 
 bool Job::is_one_command() const {
-  const tasks::Payload& payload = tasks_.front().payload;
+  const Payload& payload = tasks_.front().payload;
   return tasks_.size() == 1 && !payload.command.words.empty() && payload.file.empty() &&
          !payload.has_many_results() && payload.retries == 0;
 }
@@ -171,7 +170,7 @@ runner::Command Job::complete(runner::Command command) const {
   // pytest must see only the variables that were set for the run, so unset the worker's own. A
   // variable that only this worker has could make pytest skip tests that fail on the client.
   const bool is_pytest = !shared_.pytest.empty() || command.adapter == "pytest";
-  for (const std::string& own : tasks::environment_to_send(is_pytest ? "all" : "none")) {
+  for (const std::string& own : environment_to_send(is_pytest ? "all" : "none")) {
     const std::string name = own.substr(0, own.find('=') + 1);
     if (std::ranges::none_of(lines, [&name](const auto& line) { return line.starts_with(name); })) {
       command.modifications.push_back(name + "unset:");
@@ -222,7 +221,7 @@ void Job::add_all() {
 }
 
 void Job::add_test(Task& task) {
-  const tasks::Payload& payload = task.payload;
+  const Payload& payload = task.payload;
   Test test;
   test.name = task.lease.name;
   test.command = command_of(task);
@@ -346,8 +345,8 @@ TaskResult Job::single_result(const Task& task, const Report& report) const {
   result.outcome = report.outcome;
   result.duration = report.duration;
   result.code = report.code;
-  result.message = tasks::message_of(report);
-  result.output = tasks::pack(report.output);
+  result.message = message_of(report);
+  result.output = pack(report.output);
   return result;
 }
 
@@ -382,7 +381,7 @@ TaskResult Job::whole_result(const Task& task, Instant now) const {
   report.outcome = has_passed ? Outcome::kPassed : Outcome::kFailed;
   report.duration = now - began_;
   TaskResult result = single_result(task, report);
-  result.output = tasks::pack_records(std::move(records), &result.whole_records);
+  result.output = pack_records(std::move(records), &result.whole_records);
   return result;
 }
 

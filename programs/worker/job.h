@@ -30,8 +30,7 @@ class Job {
  public:
   // `environment` is added to the environment of each process.
   // REQUIRES: `leases` is not empty.
-  Job(const tasks::Shared& shared, std::vector<tasks::Lease> leases,
-      const std::vector<std::string>& environment);
+  Job(const Shared& shared, std::vector<Lease> leases, const std::vector<std::string>& environment);
 
   // Returns nullopt if no process can start now.
   [[nodiscard]] std::optional<runner::Process> next_process();
@@ -56,19 +55,19 @@ class Job {
   [[nodiscard]] bool is_over() const { return run_ ? run_->is_over() : !command_ && !is_running_; }
   // Returns the final results that were not returned before. `output_size` is the number of bytes
   // that the job's processes have written.
-  [[nodiscard]] std::vector<tasks::TaskResult> take_results(Instant now, uint64_t output_size);
+  [[nodiscard]] std::vector<TaskResult> take_results(Instant now, uint64_t output_size);
 
   // Returns the job's ID, which consists of the run number and the lease token, such as "3-4711".
   [[nodiscard]] const std::string& batch() const { return batch_; }
   [[nodiscard]] std::string run_number() const { return batch_.substr(0, batch_.find('-')); }
-  [[nodiscard]] const tasks::Shared& shared() const { return shared_; }
+  [[nodiscard]] const Shared& shared() const { return shared_; }
   [[nodiscard]] bool separates_errors() const;
   [[nodiscard]] const std::vector<runner::ResourceGroup>& resources() const;
 
  private:
   struct Task {
-    tasks::Lease lease;
-    tasks::Payload payload;
+    Lease lease;
+    Payload payload;
     std::string error;  // why the task cannot run, if not empty
     // The index of the test's record in run_. Unset for pytest tasks and for groups of tests.
     std::optional<runner::RecordId> record;
@@ -85,12 +84,11 @@ class Job {
   void add_test(Task& task);
   void add_group(const Task& task);
   [[nodiscard]] const runner::Record* record_of(const Task& task) const;
-  [[nodiscard]] std::optional<tasks::TaskResult> result_of(const Task& task, Instant now) const;
-  [[nodiscard]] tasks::TaskResult whole_result(const Task& task, Instant now) const;
-  [[nodiscard]] tasks::TaskResult single_result(const Task& task,
-                                                const runner::Report& report) const;
+  [[nodiscard]] std::optional<TaskResult> result_of(const Task& task, Instant now) const;
+  [[nodiscard]] TaskResult whole_result(const Task& task, Instant now) const;
+  [[nodiscard]] TaskResult single_result(const Task& task, const runner::Report& report) const;
 
-  const tasks::Shared shared_;
+  const Shared shared_;
   const std::vector<std::string> environment_;
   const std::string batch_;
   std::vector<Task> tasks_;

@@ -12,7 +12,7 @@
 #include <cstring>
 #include <utility>
 
-namespace quorate::tasks {
+namespace quorate::worker {
 namespace {
 
 constexpr size_t kSizeBytes = 4;
@@ -240,4 +240,4 @@ bool KeyedStream::has_gone() const {
   return recv(socket_.get(), &byte, 1, MSG_PEEK | MSG_DONTWAIT) >= 0;
 }
 
-}  // namespace quorate::tasks
+}  // namespace quorate::worker

@@ -34,7 +34,7 @@
 #include "base/status.h"
 #include "programs/runner/child.h"
 
-namespace quorate::tasks {
+namespace quorate::worker {
 
 // The prefix of a successful response that carries raw data. Without it, data that happens to begin
 // with "error " would be mistaken for an error response.
@@ -107,4 +107,4 @@ class KeyedServer {
 // Returns the run number of an attempt ID: "3" for "3-17-4711".
 [[nodiscard]] std::string run_of(std::string_view attempt);
 
-}  // namespace quorate::tasks
+}  // namespace quorate::worker

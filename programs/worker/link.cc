@@ -33,11 +33,10 @@ std::string first_line() {
   return std::string(kFormatWord) + std::to_string(kJournalFormat) + "\n";
 }
 
-Result<tasks::TaskResult> result_in(const std::string& text) {
-  const auto result =
-      client::received<tasks::verbs::TaskResult>(client::parse_body(text, "the journal"));
+Result<TaskResult> result_in(const std::string& text) {
+  const auto result = client::received<verbs::TaskResult>(client::parse_body(text, "the journal"));
   RETURN_IF_ERROR(result);
-  return tasks::owned(*result);
+  return owned(*result);
 }
 
 }  // namespace
@@ -68,17 +67,17 @@ void Journal::take_line(std::string_view line) {
     open_.erase(std::string(line.substr(kDone.size())));
   } else if (line.starts_with(kResult)) {
     const std::string text(line.substr(kResult.size()));
-    if (const Result<tasks::TaskResult> result = result_in(text); result.ok()) {
+    if (const Result<TaskResult> result = result_in(text); result.ok()) {
       open_[result->attempt] = text;
     }
   }
 }
 
-std::vector<tasks::TaskResult> Journal::unreported() const {
-  std::vector<tasks::TaskResult> results;
+std::vector<TaskResult> Journal::unreported() const {
+  std::vector<TaskResult> results;
   for (const auto& [attempt, text] : open_) {
     if (text.empty()) {
-      tasks::TaskResult lost;
+      TaskResult lost;
       lost.attempt = attempt;
       lost.outcome = runner::Outcome::kLost;
       lost.message = "the worker was killed while it ran this task";
@@ -99,11 +98,11 @@ void Journal::begin(const std::vector<std::string>& attempts) {
   append(lines);
 }
 
-void Journal::keep(const std::vector<tasks::TaskResult>& results) {
+void Journal::keep(const std::vector<TaskResult>& results) {
   std::string lines;
-  for (const tasks::TaskResult& result : results) {
+  for (const TaskResult& result : results) {
     std::string& text = open_[result.attempt];
-    text = client::json_of(client::Fields(tasks::declared(result)));
+    text = client::json_of(client::Fields(declared(result)));
     lines.append(kResult).append(text).append("\n");
   }
   append(lines);
@@ -151,9 +150,6 @@ Status Journal::rewrite() {
   return Status::success();
 }
 
-using tasks::Calls;
-using tasks::TaskResult;
-
 namespace {
 
 constexpr Duration kTakeWait = Duration::seconds(20);
@@ -184,7 +180,7 @@ std::vector<std::string> attempts_of(const std::vector<TaskResult>& results) {
 
 }  // namespace
 
-Link::Link(const client::Options& options, tasks::WorkerOffer offer, Journal journal, int wake,
+Link::Link(const client::Options& options, WorkerOffer offer, Journal journal, int wake,
            std::function<void(const std::string&)> log)
     : options_(options),
       offer_(std::move(offer)),
@@ -400,7 +396,7 @@ void Link::take_all() {
       }
       instance = instance_;
     }
-    Result<tasks::Taken> taken =
+    Result<Taken> taken =
         last ? calls.next(offer_, instance, *last, kTakeWait)
              : calls.lease_tasks(offer_, instance, ++number, held(), Calls::Want::kAll);
     if (!taken.ok()) {
@@ -427,9 +423,9 @@ void Link::take_all() {
   take_no_more(++number);
 }
 
-void Link::accept(tasks::Taken taken) {
+void Link::accept(Taken taken) {
   const std::lock_guard lock(mutex_);
-  std::erase_if(taken.leases, [this](const tasks::Lease& lease) {
+  std::erase_if(taken.leases, [this](const Lease& lease) {
     return stopped_.contains(lease.attempt) || !held_.insert(lease.attempt).second;
   });
   stopped_.clear();  // later responses no longer contain these attempts
@@ -449,7 +445,7 @@ void Link::take_no_more(uint64_t number) {
       const std::lock_guard lock(mutex_);
       instance = instance_;
     }
-    const Result<tasks::Taken> taken =
+    const Result<Taken> taken =
         calls.lease_tasks(offer_, instance, number++, held(), Calls::Want::kNone);
     if (taken.ok() || !may_pass(taken.status())) {
       return;
@@ -462,9 +458,9 @@ void Link::take_no_more(uint64_t number) {
 // that it cancels. The worker then reports the attempt as lost right away, and adds it to stopped_
 // so that it does not start when it arrives.
 // REQUIRES: mutex_ is held, and `held` is sorted.
-void Link::take_orders(const tasks::verbs::Beaten& beaten, const std::vector<std::string>& held) {
+void Link::take_orders(const verbs::Beaten& beaten, const std::vector<std::string>& held) {
   std::vector<std::string> unknown;
-  for (const tasks::verbs::Attempt& order : beaten.stop) {
+  for (const verbs::Attempt& order : beaten.stop) {
     const std::string attempt = text_of(order);
     const bool is_known =
         std::binary_search(held.begin(), held.end(), attempt) || held_.contains(attempt);
@@ -491,7 +487,7 @@ void Link::beat_all() {
     const uint64_t instance = instance_;
     const std::vector<std::string> held(held_.begin(), held_.end());
     lock.unlock();
-    const Result<tasks::verbs::Beaten> beaten = calls.beat(offer_, instance, held);
+    const Result<verbs::Beaten> beaten = calls.beat(offer_, instance, held);
     (void)handle_trouble(calls, instance, beaten.ok() ? Status() : beaten.status());
     lock.lock();
     if (beaten.ok()) {

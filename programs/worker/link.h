@@ -45,10 +45,10 @@ class Journal {
 
   // Returns the results that the cluster has not acknowledged, for resending after a restart. An
   // attempt that was started but has no result is reported as lost.
-  [[nodiscard]] std::vector<tasks::TaskResult> unreported() const;
+  [[nodiscard]] std::vector<TaskResult> unreported() const;
 
   void begin(const std::vector<std::string>& attempts);
-  void keep(const std::vector<tasks::TaskResult>& results);
+  void keep(const std::vector<TaskResult>& results);
   void finish(const std::vector<std::string>& attempts);
 
  private:
@@ -65,14 +65,14 @@ class Journal {
 };
 
 struct LinkUpdates {
-  std::vector<tasks::Taken> taken;
+  std::vector<Taken> taken;
   std::vector<std::string> stop;  // attempts that the cluster has cancelled
 };
 
 class Link {
  public:
   // `log` prints one line for the operator. It is called from several threads.
-  Link(const client::Options& options, tasks::WorkerOffer offer, Journal journal, int wake,
+  Link(const client::Options& options, WorkerOffer offer, Journal journal, int wake,
        std::function<void(const std::string&)> log);
   ~Link();
   Link(const Link&) = delete;
@@ -83,7 +83,7 @@ class Link {
   [[nodiscard]] LinkUpdates drain_updates();
   // Records in the journal that these attempts have started.
   void begin(const std::vector<std::string>& attempts);
-  void report(std::vector<tasks::TaskResult> results);
+  void report(std::vector<TaskResult> results);
   // Confirms that the processes of cancelled attempts have exited. A task can hold locks that
   // exclude other tasks, and the cluster releases them only after this confirmation.
   void confirm_stop(const std::vector<std::string>& attempts);
@@ -107,24 +107,24 @@ class Link {
   };
 
   void take_all();
-  void accept(tasks::Taken taken);
+  void accept(Taken taken);
   void take_no_more(uint64_t number);
-  void take_orders(const tasks::verbs::Beaten& beaten, const std::vector<std::string>& held);
+  void take_orders(const verbs::Beaten& beaten, const std::vector<std::string>& held);
   void beat_all();
   void report_all();
-  [[nodiscard]] Status register_again(tasks::Calls& calls, uint64_t known);
-  [[nodiscard]] bool handle_trouble(tasks::Calls& calls, uint64_t instance, const Status& status);
+  [[nodiscard]] Status register_again(Calls& calls, uint64_t known);
+  [[nodiscard]] bool handle_trouble(Calls& calls, uint64_t instance, const Status& status);
   [[nodiscard]] bool was_replaced();
   void pause(Duration duration);
   [[nodiscard]] bool has_ended() const;
-  void send(tasks::Calls& calls, const std::vector<tasks::TaskResult>& results);
-  void give_back(tasks::Calls& calls, const Refusal& refusal);
+  void send(Calls& calls, const std::vector<TaskResult>& results);
+  void give_back(Calls& calls, const Refusal& refusal);
   void forget(const std::vector<std::string>& attempts);
   void wake_up() const;
   [[nodiscard]] std::vector<std::string> held() const;
 
   const client::Options options_;
-  const tasks::WorkerOffer offer_;
+  const WorkerOffer offer_;
   const int wake_;
   const std::function<void(const std::string&)> log_;
 
@@ -138,7 +138,7 @@ class Link {
   // Attempts whose cancellation reached this worker before their assignment did. The worker must
   // not start them.
   std::set<std::string> stopped_;
-  std::deque<tasks::TaskResult> results_;
+  std::deque<TaskResult> results_;
   std::deque<Refusal> refusals_;
   uint64_t instance_ = 0;
   Instant heard_at_;     // time of the last successful heartbeat

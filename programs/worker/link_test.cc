@@ -131,8 +131,8 @@ class Links : public ::testing::Test {
   Status start() {
     Result<Journal> journal = Journal::open(path_);
     link_.emplace(client::Options{.nodes = {node_.address()}},
-                  tasks::WorkerOffer{.name = "w", .lease = Duration::millis(300)},
-                  std::move(*journal), wake_, [](const std::string&) {});
+                  WorkerOffer{.name = "w", .lease = Duration::millis(300)}, std::move(*journal),
+                  wake_, [](const std::string&) {});
     return link_->start();
   }
   // Waits for the condition, checking it whenever the link wakes the task thread.
@@ -154,8 +154,8 @@ class Links : public ::testing::Test {
     node_.plan("next", R"({"last":9,"tasks":[)" + tasks + "]}");
     std::vector<std::string> passed;
     EXPECT_TRUE(comes([&] {
-      for (const tasks::Taken& taken : link_->drain_updates().taken) {
-        for (const tasks::Lease& each : taken.leases) {
+      for (const Taken& taken : link_->drain_updates().taken) {
+        for (const Lease& each : taken.leases) {
           passed.push_back(each.attempt);
         }
       }

@@ -6,11 +6,11 @@
 #include "base/text.h"
 #include "programs/worker/keyed_stream.h"
 
-namespace quorate::tasks {
+namespace quorate::worker {
 namespace {
 
 constexpr size_t kHeadBytes = 5;
-constexpr Duration kSilenceMax = Duration::seconds(3);
+constexpr Duration kOutputSilenceMax = Duration::seconds(3);
 constexpr std::string_view kCutBegin = "\n[... ";
 constexpr std::string_view kCutEnd = " bytes left out ...]\n";
 
@@ -91,7 +91,7 @@ LiveOutput::Read LiveOutput::read(const std::string& address, const std::string&
     frames_ = {};
   }
   const Result<KeyedStream> worker =
-      KeyedStream::connect(address, run_of(attempt), key_, kSilenceMax);
+      KeyedStream::connect(address, run_of(attempt), key_, kOutputSilenceMax);
   // kNotFound means that the worker is up but does not know the run's key. It forgets the key when
   // it removes the run's output.
   if (!worker.ok()) {
@@ -127,4 +127,4 @@ LiveOutput::Read LiveOutput::read(const std::string& address, const std::string&
   }
 }
 
-}  // namespace quorate::tasks
+}  // namespace quorate::worker

@@ -10,7 +10,7 @@
 #include "base/status.h"
 #include "programs/runner/monitor.h"
 
-namespace quorate::tasks {
+namespace quorate::worker {
 
 // Splits a task's output back into stdout and stderr. The output consists of frames with a 5-byte
 // header: one byte that identifies the stream, and the size as 4 little-endian bytes.
@@ -73,4 +73,4 @@ struct Rest {
 // replaces the middle of a long output. `size` is the size of the original output.
 [[nodiscard]] Rest rest_of_output(std::string_view kept, uint64_t size, uint64_t from);
 
-}  // namespace quorate::tasks
+}  // namespace quorate::worker

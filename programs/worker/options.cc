@@ -11,14 +11,15 @@
 #include "cli/session.h"
 #include "programs/runner/glob.h"
 #include "programs/runner/processors.h"
+#include "programs/worker/commands.h"
 
-namespace quorate::cli {
+namespace quorate::worker {
 namespace {
 
 constexpr uint32_t kSlotsMax = 4'096;
 constexpr uint32_t kRetriesMax = 100;
 
-constexpr Flag kFlags[] = {
+constexpr cli::Flag kFlags[] = {
     {"--slots", "N", "number of concurrent tests (also -j and -n; default: one per CPU)"},
     {"--retries", "N",
      "retry a failed test up to N times; if a retry passes, the test is reported as flaky"},
@@ -57,14 +58,14 @@ constexpr std::pair<std::string_view, std::string_view> kAliases[] = {
     {"--rerun-failed", "--last-failed"},
     {"-h", "--help"}};
 
-Status wrong(std::string_view flag, std::string_view expected) {
+Status usage_error(std::string_view flag, std::string_view expected) {
   return Status(Code::kInvalidArgument, std::string(flag) + " must be " + std::string(expected));
 }
 
 Status read_count(std::string_view flag, const std::string& text, uint32_t max, uint32_t& count) {
   uint32_t number = 0;
   if (!read_whole(text, number) || number > max) {
-    return wrong(flag, "a number up to " + std::to_string(max));
+    return usage_error(flag, "a number up to " + std::to_string(max));
   }
   count = number;
   return Status::success();
@@ -84,7 +85,7 @@ Status read_time(std::string_view flag, std::string_view text, Duration& duratio
   }
   uint32_t count = 0;
   if (!read_whole(text, count) || count == 0) {
-    return wrong(flag, "a duration such as 1500ms, 30s or 10m");
+    return usage_error(flag, "a duration such as 1500ms, 30s or 10m");
   }
   duration = Duration::millis(count * unit);
   return Status::success();
@@ -96,7 +97,7 @@ Status read_shard(const std::string& text, TestOptions& options) {
   uint32_t count = 0;
   if (slash == std::string::npos || !read_whole(std::string_view(text).substr(0, slash), index) ||
       !read_whole(std::string_view(text).substr(slash + 1), count) || index == 0 || index > count) {
-    return wrong("--shard", "I/N with I from 1 to N, for example 2/5");
+    return usage_error("--shard", "I/N with I from 1 to N, for example 2/5");
   }
   options.shard = index - 1;
   options.shards = count;
@@ -132,7 +133,7 @@ Status apply(std::string_view flag, const std::string& value, TestOptions& optio
   if (flag == "--collect") {
     options.collect.push_back(value);
     if (!runner::is_inner_glob(value) || value.find('\n') != std::string::npos) {
-      return wrong(flag, "a pattern for files below the current folder");
+      return usage_error(flag, "a pattern for files below the current folder");
     }
     return Status();
   }
@@ -172,20 +173,18 @@ bool is_short_with_value(const std::string& tool, const std::string& word) {
          (tool != "go" || word.find_first_not_of("0123456789", 2) == std::string::npos);
 }
 
-const Flag* find_flag(std::string_view name) {
+const cli::Flag* find_flag(std::string_view name) {
   for (const auto& [alias, meant] : kAliases) {
     if (alias == name) {
       name = meant;
     }
   }
   const auto found = std::find_if(std::begin(kFlags), std::end(kFlags),
-                                  [name](const Flag& f) { return f.name == name; });
+                                  [name](const cli::Flag& f) { return f.name == name; });
   return found == std::end(kFlags) ? nullptr : found;
 }
 
 }  // namespace
-
-std::span<const Flag> test_flags() { return kFlags; }
 
 Result<TestOptions> parse_test_options(const std::string& tool,
                                        const std::vector<std::string>& words) {
@@ -215,7 +214,7 @@ Result<TestOptions> parse_test_options(const std::string& tool,
       name = word.substr(0, 2);
       value = word.substr(2);
     }
-    const Flag* flag = find_flag(name);
+    const cli::Flag* flag = find_flag(name);
     if (flag == nullptr) {
       options.words.push_back(word);
       continue;
@@ -253,12 +252,12 @@ std::string nodes_of(const TestOptions& options) {
 }
 
 Result<std::optional<client::Options>> cluster_of(const TestOptions& options) {
-  Arguments arguments;
+  cli::Arguments arguments;
   arguments.flags["--node"] = nodes_of(options);
   if (arguments.flags["--node"].empty()) {
     return std::optional<client::Options>();
   }
-  Result<client::Options> client = read_client_options(arguments);
+  Result<client::Options> client = cli::read_client_options(arguments);
   RETURN_IF_ERROR(client);
   return std::optional(std::move(*client));
 }
@@ -288,5 +287,11 @@ std::string cluster_suite(const std::string& suite) {
   constexpr size_t kNameBytesMax = 255;
   return name.substr(0, kNameBytesMax);
 }
+
+}  // namespace quorate::worker
+
+namespace quorate::cli {
+
+std::span<const Flag> test_flags() { return worker::kFlags; }
 
 }  // namespace quorate::cli

@@ -6,17 +6,15 @@
 #pragma once
 
 #include <optional>
-#include <span>
 #include <string>
 #include <vector>
 
 #include "base/status.h"
 #include "base/time.h"
-#include "cli/arguments.h"
 #include "programs/runner/store.h"
 #include "programs/worker/calls.h"
 
-namespace quorate::cli {
+namespace quorate::worker {
 
 struct TestOptions {
   std::string tool;                // "ctest", "gtest", "pytest", "list", or an adapter
@@ -50,7 +48,6 @@ struct TestOptions {
   bool local = false;  // run on this machine even if QUORATE_NODES is set
 };
 
-[[nodiscard]] std::span<const Flag> test_flags();
 [[nodiscard]] Result<TestOptions> parse_test_options(const std::string& tool,
                                                      const std::vector<std::string>& words);
 
@@ -67,4 +64,4 @@ struct TestOptions {
 // where the project is checked out, so a team shares one history.
 [[nodiscard]] std::string cluster_suite(const std::string& suite);
 
-}  // namespace quorate::cli
+}  // namespace quorate::worker

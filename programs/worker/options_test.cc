@@ -3,7 +3,7 @@
 
 #include <gtest/gtest.h>
 
-namespace quorate::cli {
+namespace quorate::worker {
 namespace {
 
 TEST(test_options, known_flags_are_consumed_and_the_rest_is_passed_on) {
@@ -41,4 +41,4 @@ TEST(test_options, the_last_failed_flag_is_not_saved_with_the_command_line) {
 }
 
 }  // namespace
-}  // namespace quorate::cli
+}  // namespace quorate::worker

@@ -175,7 +175,7 @@ constexpr std::string_view kList = "list ";
 constexpr std::string_view kMade = "made ";
 constexpr std::string_view kRead = "read ";
 constexpr std::string_view kText = "text ";
-constexpr std::string_view kContents = "contents ";
+constexpr std::string_view kContentsRequest = "contents ";
 
 using Addresses = std::unique_ptr<addrinfo, void (*)(addrinfo*)>;
 
@@ -330,7 +330,7 @@ void OutputServer::serve(runner::Descriptor connection, uint64_t number) {
   for (const int option : {SO_RCVTIMEO, SO_SNDTIMEO}) {
     (void)setsockopt(connection.get(), SOL_SOCKET, option, &kSocketTimeout, sizeof(kSocketTimeout));
   }
-  const Result<tasks::KeyedStream> client = keyed_.accept(std::move(connection));
+  const Result<KeyedStream> client = keyed_.accept(std::move(connection));
   {
     const std::lock_guard lock(mutex_);
     strangers_.erase(number);
@@ -344,7 +344,7 @@ void OutputServer::serve(runner::Descriptor connection, uint64_t number) {
   --readers_;
 }
 
-void OutputServer::serve(const tasks::KeyedStream& client) {
+void OutputServer::serve(const KeyedStream& client) {
   while (!ends_) {
     const Result<std::string> request = client.receive();
     if (!request.ok()) {
@@ -372,13 +372,13 @@ Result<std::string> OutputServer::respond(const std::string& run, std::string_vi
     }
     return answer;
   }
-  if (request.starts_with(kContents)) {
-    RETURN_IF_ERROR(inputs_.take_contents(run, request.substr(kContents.size())));
+  if (request.starts_with(kContentsRequest)) {
+    RETURN_IF_ERROR(inputs_.take_contents(run, request.substr(kContentsRequest.size())));
     return std::string("ok");
   }
   if (request.starts_with(kMade) && request.size() > kMade.size()) {
     const std::vector<std::string> lines = runner::lines_of(request.substr(kMade.size()));
-    const Result<tasks::Bundle> made =
+    const Result<Bundle> made =
         inputs_.find_made(run, lines.front(), {lines.begin() + 1, lines.end()});
     RETURN_IF_ERROR(made);
     return to_json(*made);
@@ -386,11 +386,11 @@ Result<std::string> OutputServer::respond(const std::string& run, std::string_vi
   const size_t path = request.find(' ', kRead.size());
   if (uint64_t offset = 0; request.starts_with(kRead) && path != std::string_view::npos &&
                            read_whole(request.substr(kRead.size(), path - kRead.size()), offset)) {
-    return std::string(tasks::kPieceMark) +
+    return std::string(kPieceMark) +
            inputs_.read(run, std::string(request.substr(path + 1)), offset);
   }
   if (request.starts_with(kText)) {
-    return std::string(tasks::kPieceMark) +
+    return std::string(kPieceMark) +
            sessions_.extract_text(run, std::string(request.substr(kText.size())));
   }
   if (request == "end") {
@@ -402,7 +402,7 @@ Result<std::string> OutputServer::respond(const std::string& run, std::string_vi
 
 // Sends a task's output to the client. `request` is an attempt ID and a start offset, such as
 // "3-17-4711 0". A client may only read the output of the run whose secret key it has presented.
-void OutputServer::send_output(const tasks::KeyedStream& client, std::string_view request) {
+void OutputServer::send_output(const KeyedStream& client, std::string_view request) {
   const size_t space = std::min(request.find(' '), request.size());
   const std::string batch = runner::batch_of(std::string(request.substr(0, space)));
   uint64_t from = 0;

@@ -97,9 +97,9 @@ class OutputServer {
   void accept_all();
   [[nodiscard]] uint64_t add_stranger(int socket);
   void serve(runner::Descriptor connection, uint64_t number);
-  void serve(const tasks::KeyedStream& client);
+  void serve(const KeyedStream& client);
   [[nodiscard]] std::string key_of(const std::string& run) const;
-  void send_output(const tasks::KeyedStream& client, std::string_view request);
+  void send_output(const KeyedStream& client, std::string_view request);
   [[nodiscard]] Result<std::string> respond(const std::string& run, std::string_view request);
 
   const runner::Descriptor listener_;
@@ -107,7 +107,7 @@ class OutputServer {
   Outputs& outputs_;
   Inputs& inputs_;
   Sessions& sessions_;
-  const tasks::KeyedServer keyed_;
+  const KeyedServer keyed_;
   std::atomic<bool> ends_ = false;
   std::atomic<bool> gives_up_ = false;
   std::atomic<int> threads_ = 0;

@@ -14,7 +14,7 @@
 #include "programs/runner/fields.h"
 #include "programs/worker/result_text.h"
 
-namespace quorate::tasks {
+namespace quorate::worker {
 
 namespace json = boost::json;
 using runner::array_of;
@@ -713,4 +713,4 @@ std::vector<runner::Record> unpack_records(std::string_view packed) {
   return records;
 }
 
-}  // namespace quorate::tasks
+}  // namespace quorate::worker

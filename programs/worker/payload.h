@@ -21,7 +21,7 @@
 #include "programs/runner/plan/ledger.h"
 #include "programs/runner/plan/test.h"
 
-namespace quorate::tasks {
+namespace quorate::worker {
 
 struct Payload {
   runner::Command command;  // runs the test in its own process
@@ -95,4 +95,4 @@ struct Shared {
 // to this machine or login session.
 [[nodiscard]] std::vector<std::string> environment_to_send(std::string_view which);
 
-}  // namespace quorate::tasks
+}  // namespace quorate::worker

@@ -17,7 +17,7 @@
 #include "programs/runner/found.h"
 #include "programs/runner/glob.h"
 
-namespace quorate::tasks {
+namespace quorate::worker {
 namespace {
 
 namespace fs = std::filesystem;
@@ -345,9 +345,6 @@ Result<Bundle> list_project(const ProjectParts& parts) {
   return bundle;
 }
 
-}  // namespace quorate::tasks
-
-namespace quorate::cli {
 namespace {
 
 namespace fs = std::filesystem;
@@ -430,13 +427,13 @@ Result<boost::json::object> read_project_file(const fs::path& folder) {
 
 // Returns the command that prepares the project on a worker, such as `npm ci`. Returns nullopt if
 // the directory has neither a configured setup nor a known package manager.
-Result<std::optional<tasks::Setup>> find_setup(const fs::path& folder, const std::string& tool) {
+Result<std::optional<Setup>> find_setup(const fs::path& folder, const std::string& tool) {
   if (has_file(folder, kProjectFile)) {
     const Result<boost::json::object> fields = read_project_file(folder);
     RETURN_IF_ERROR(fields);
-    const tasks::Setup setup = {runner::text_of(*fields, "setup"), folder,
-                                runner::texts_of(runner::array_of(*fields, "lock")),
-                                runner::texts_of(runner::array_of(*fields, "keep"))};
+    const Setup setup = {runner::text_of(*fields, "setup"), folder,
+                         runner::texts_of(runner::array_of(*fields, "lock")),
+                         runner::texts_of(runner::array_of(*fields, "keep"))};
     if (setup.locks.empty() != setup.keeps.empty() ||
         (setup.command.empty() && !setup.locks.empty())) {
       return wrong_project(
@@ -456,11 +453,10 @@ Result<std::optional<tasks::Setup>> find_setup(const fs::path& folder, const std
         (" " + std::string(each.tools) + " ").find(" " + tool + " ") != std::string::npos;
     if (is_of_tool && has_file(folder, each.lock) && has_file(folder, each.manifest) &&
         has_file(folder, each.folder)) {
-      return std::optional(
-          tasks::Setup{each.command, folder, {each.lock, each.manifest}, {each.folder}});
+      return std::optional(Setup{each.command, folder, {each.lock, each.manifest}, {each.folder}});
     }
   }
-  return std::optional<tasks::Setup>();
+  return std::optional<Setup>();
 }
 
 // Derives the arguments of `quorate test` from the "test" script in package.json. Fails if the
@@ -514,7 +510,7 @@ Result<Project> find_project(const std::string& tool) {
     if (has_setup) {
       continue;
     }
-    const Result<std::optional<tasks::Setup>> setup = find_setup(folder, tool);
+    const Result<std::optional<Setup>> setup = find_setup(folder, tool);
     RETURN_IF_ERROR(setup);
     if (*setup) {
       has_setup = true;
@@ -549,4 +545,4 @@ Result<std::vector<std::string>> recognise_project() {
   return words;
 }
 
-}  // namespace quorate::cli
+}  // namespace quorate::worker

@@ -11,7 +11,7 @@
 #include "programs/worker/bundle.h"
 #include "programs/worker/payload.h"
 
-namespace quorate::tasks {
+namespace quorate::worker {
 
 // A temporary hidden file in the current directory. A worker that can see it shares the client's
 // filesystem and needs no upload.
@@ -64,14 +64,10 @@ struct ProjectParts {
 // the fields `link` and `digest` are both empty.
 [[nodiscard]] BundleFile describe(const std::string& path);
 
-}  // namespace quorate::tasks
-
-namespace quorate::cli {
-
 struct Project {
-  std::string root;    // top directory of the files that workers need
-  tasks::Setup setup;  // from quorate-test.json, or from a lock file
-  tasks::IgnoredFiles ignored = {};
+  std::string root;  // top directory of the files that workers need
+  Setup setup;       // from quorate-test.json, or from a lock file
+  IgnoredFiles ignored = {};
 };
 
 // Finds the project's root, setup command and quorate-test.json for the test tool `tool`. It
@@ -83,4 +79,4 @@ struct Project {
 // and jest. Also fails if its `npm test` script does more than call jest or vitest.
 [[nodiscard]] Result<std::vector<std::string>> recognise_project();
 
-}  // namespace quorate::cli
+}  // namespace quorate::worker

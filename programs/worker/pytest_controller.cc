@@ -13,7 +13,7 @@
 #include "programs/runner/plan/result.h"
 #include "programs/worker/sources.h"
 
-namespace quorate::cli {
+namespace quorate::worker {
 namespace {
 
 // Returns the exit code of `quorate test` for the case that pytest exited without running tests.
@@ -233,4 +233,4 @@ void PytestLister::take_tests(const Event& event) {
   }
 }
 
-}  // namespace quorate::cli
+}  // namespace quorate::worker

@@ -19,7 +19,7 @@
 #include "programs/worker/fleet_plan.h"
 #include "programs/worker/terminal.h"
 
-namespace quorate::cli {
+namespace quorate::worker {
 
 class PytestController {
  public:
@@ -129,4 +129,4 @@ class PytestLister {
   std::optional<runner::Event> failure_;
 };
 
-}  // namespace quorate::cli
+}  // namespace quorate::worker

@@ -5,7 +5,7 @@
 
 #include <algorithm>
 
-namespace quorate::tasks {
+namespace quorate::worker {
 namespace {
 
 constexpr size_t kPlainBytesMax = 512;
@@ -138,4 +138,4 @@ void read_message(std::string_view text, runner::Report& report) {
   report.message = first;
 }
 
-}  // namespace quorate::tasks
+}  // namespace quorate::worker

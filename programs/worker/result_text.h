@@ -12,7 +12,7 @@
 
 #include "programs/runner/plan/test.h"
 
-namespace quorate::tasks {
+namespace quorate::worker {
 
 inline constexpr size_t kPackedBytesMax = 64 * 1024;
 
@@ -32,4 +32,4 @@ inline constexpr size_t kMessageBytesMax = 4 * 1024;
 // The inverse of message_of(): sets place, message and detail.
 void read_message(std::string_view text, runner::Report& report);
 
-}  // namespace quorate::tasks
+}  // namespace quorate::worker

@@ -15,7 +15,7 @@
 #include "programs/runner/programs.h"
 #include "programs/runner/pytest_monitor.h"
 
-namespace quorate::cli {
+namespace quorate::worker {
 namespace {
 
 namespace fs = std::filesystem;
@@ -363,4 +363,4 @@ std::vector<FilePart> plan_files(const std::vector<std::string>& files, const Te
   return parts;
 }
 
-}  // namespace quorate::cli
+}  // namespace quorate::worker

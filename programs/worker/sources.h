@@ -11,7 +11,7 @@
 #include "programs/runner/store.h"
 #include "programs/worker/options.h"
 
-namespace quorate::cli {
+namespace quorate::worker {
 
 // Finds the tests of any tool except pytest. `folder` is for temporary files. For go, cargo, jest
 // and vitest, the tests are split into roughly `parts` invocations of the tool ("suites").
@@ -48,4 +48,4 @@ void prepare(runner::Found& found, const TestOptions& options, const runner::Sto
                                                        const TestOptions& options,
                                                        const runner::Store& store);
 
-}  // namespace quorate::cli
+}  // namespace quorate::worker

@@ -21,7 +21,7 @@
 #include "testing/listener.h"
 #include "testing/seed.h"
 
-namespace quorate::tasks {
+namespace quorate::worker {
 namespace {
 
 using runner::Outcome;
@@ -401,4 +401,4 @@ TEST(file_sender, rescans_the_files_after_a_worker_has_refused_one) {
 }
 
 }  // namespace
-}  // namespace quorate::tasks
+}  // namespace quorate::worker

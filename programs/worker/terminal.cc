@@ -8,7 +8,7 @@
 #include <cerrno>
 #include <cstdlib>
 
-namespace quorate::cli {
+namespace quorate::worker {
 namespace {
 
 // These escape sequences ("synchronized output") make the terminal show everything between them at
@@ -114,4 +114,4 @@ void Display::close(Instant now) {
   terminal_.draw((tty_.is_terminal ? "" : "quorate: ") + screen_.summary(now), "");
 }
 
-}  // namespace quorate::cli
+}  // namespace quorate::worker

@@ -10,7 +10,7 @@
 
 #include "programs/runner/plan/screen.h"
 
-namespace quorate::cli {
+namespace quorate::worker {
 
 // Returns false on a write error, such as a closed pipe.
 bool write_all(int descriptor, std::string_view bytes);
@@ -62,4 +62,4 @@ class Display {
   bool is_open_ = false;
 };
 
-}  // namespace quorate::cli
+}  // namespace quorate::worker

@@ -27,7 +27,7 @@
 #include "programs/worker/options.h"
 #include "programs/worker/sources.h"
 
-namespace quorate::cli {
+namespace quorate::worker {
 
 namespace {
 
@@ -112,11 +112,10 @@ Result<TestExit> show_flaky(const runner::Store& store, const TestOptions& optio
   std::vector<Flaky> tests;
   for (const std::string& suite : store.suites()) {
     if (*cluster) {
-      const auto add = [&tests](const tasks::verbs::HistoryView& test) {
+      const auto add = [&tests](const verbs::HistoryView& test) {
         tests.push_back({std::string(test.name), test.flakes, std::max<uint64_t>(test.runs, 1)});
       };
-      RETURN_IF_ERROR(
-          tasks::Calls(**cluster).history(options.pool, cluster_suite(suite), true, add));
+      RETURN_IF_ERROR(Calls(**cluster).history(options.pool, cluster_suite(suite), true, add));
       continue;
     }
     for (const auto& [name, history] : store.tests_of(suite)) {
@@ -440,8 +439,7 @@ uint32_t count_parts(const TestOptions& options, const std::optional<client::Opt
   if (options.shards > 1 || !cluster || runner::find_adapter(options.tool) == nullptr) {
     return options.only ? 1 : options.shards;
   }
-  const Result<std::vector<runner::WorkerState>> workers =
-      tasks::Calls(*cluster).workers(options.pool);
+  const Result<std::vector<runner::WorkerState>> workers = Calls(*cluster).workers(options.pool);
   return kPartsPerWorker *
          std::max<uint32_t>(1, workers.ok() ? static_cast<uint32_t>(workers->size()) : 0);
 }
@@ -646,7 +644,7 @@ int run_recognised(Store& store, Words flags) {
     return fail(found.status());
   }
   if (found->empty()) {
-    std::cerr << kHelp << describe_flags(test_flags()) << kCodes
+    std::cerr << kHelp << cli::describe_flags(cli::test_flags()) << kCodes
               << "\nquorate: cannot detect the test tool from the files in this folder.\n"
                  "Name the tool, for example: quorate test pytest\n";
     return static_cast<int>(TestExit::kUsage);
@@ -666,12 +664,10 @@ int run_recognised(Store& store, Words flags) {
   return run_named(store, found->front(), flags);
 }
 
-}  // namespace
-
-int test_main(const Words& words) {
+int run_test_command(const Words& words) {
   if ((!words.empty() && (words[0] == "help" || words[0] == "-h")) ||
       std::find(words.begin(), words.end(), "--help") != words.end()) {
-    std::cout << kHelp << describe_flags(test_flags()) << kCodes;
+    std::cout << kHelp << cli::describe_flags(cli::test_flags()) << kCodes;
     return static_cast<int>(TestExit::kPassed);
   }
   Store store(Store::user_cache(), fs::current_path().string());
@@ -702,5 +698,12 @@ int test_main(const Words& words) {
   }
   return run_named(store, tool, rest);
 }
+
+}  // namespace
+}  // namespace quorate::worker
+
+namespace quorate::cli {
+
+int test_main(const std::vector<std::string>& words) { return worker::run_test_command(words); }
 
 }  // namespace quorate::cli

@@ -164,9 +164,9 @@ std::string one_per_line(const std::vector<std::string>& texts) {
 
 // Returns the command that runs kSetupScript on the uploaded files of a run. `cache` is a directory
 // of the worker, which need not exist yet.
-runner::Command setup_command(const tasks::Shared& shared, const Inputs::Found& files,
+runner::Command setup_command(const Shared& shared, const Inputs::Found& files,
                               const std::string& cache) {
-  const tasks::Setup& setup = shared.setup;
+  const Setup& setup = shared.setup;
   const auto place = std::find_if(files.places.begin(), files.places.end(), [&](const Place& each) {
     return (setup.folder + "/").starts_with(each.path + "/");
   });
@@ -214,8 +214,8 @@ constexpr std::string_view kMark = "QUORATE_WORKER_MARK=";
 
 // Tasks that are waiting for the client's files or for the setup command.
 struct WaitingJob {
-  tasks::Shared shared;
-  std::vector<tasks::Lease> leases;
+  Shared shared;
+  std::vector<Lease> leases;
 };
 
 struct ActiveJob {
@@ -339,9 +339,9 @@ class Worker {
     uint64_t count = 0;
     (void)!read(wake_.get(), &count, sizeof(count));
     LinkUpdates updates = link_.drain_updates();
-    for (tasks::Taken& taken : updates.taken) {
-      std::map<std::string, std::vector<tasks::Lease>> batches;
-      for (tasks::Lease& lease : taken.leases) {
+    for (Taken& taken : updates.taken) {
+      std::map<std::string, std::vector<Lease>> batches;
+      for (Lease& lease : taken.leases) {
         batches[runner::batch_of(lease.attempt)].push_back(std::move(lease));
       }
       for (auto& [batch, leases] : batches) {
@@ -353,8 +353,8 @@ class Worker {
     }
   }
 
-  void start_job(const std::string& shared_text, std::vector<tasks::Lease> leases) {
-    const Result<tasks::Shared> shared = tasks::read_shared(shared_text);
+  void start_job(const std::string& shared_text, std::vector<Lease> leases) {
+    const Result<Shared> shared = read_shared(shared_text);
     std::error_code error;
     if (!shared.ok()) {
       refuse(leases, shared.status().message());
@@ -367,14 +367,13 @@ class Worker {
     }
   }
 
-  void refuse(const std::vector<tasks::Lease>& leases, const std::string& why) {
+  void refuse(const std::vector<Lease>& leases, const std::string& why) {
     link_.refuse(attempts_of(leases), why);
   }
 
-  [[nodiscard]] static std::vector<std::string> attempts_of(
-      const std::vector<tasks::Lease>& leases) {
+  [[nodiscard]] static std::vector<std::string> attempts_of(const std::vector<Lease>& leases) {
     std::vector<std::string> attempts;
-    for (const tasks::Lease& lease : leases) {
+    for (const Lease& lease : leases) {
       attempts.push_back(lease.attempt);
     }
     return attempts;
@@ -383,7 +382,7 @@ class Worker {
   void start_waiting() {
     std::vector<WaitingJob> still;
     for (WaitingJob& each : std::exchange(waiting_, {})) {
-      const std::string run = tasks::run_of(each.leases.front().attempt);
+      const std::string run = run_of(each.leases.front().attempt);
       Inputs::Found files = inputs_.find(run, each.shared.key);
       const bool is_ready = files.state == Inputs::State::kReady;
       if (is_ready && (files.is_set_up || each.shared.setup.command.empty())) {
@@ -408,7 +407,7 @@ class Worker {
   }
 
   // Starts the run's setup command on the first call. Returns a report only if the command failed.
-  std::optional<runner::Report> set_up(const std::string& run, const tasks::Shared& shared,
+  std::optional<runner::Report> set_up(const std::string& run, const Shared& shared,
                                        const Inputs::Found& files) {
     const auto [setup, is_new] =
         setups_.try_emplace(run, ActiveSetup{last_process_ + 1, free_slot()});
@@ -436,7 +435,7 @@ class Worker {
     std::erase_if(setups_, [this](const auto& each) {
       const auto& [run, setup] = each;
       const bool is_wanted = std::any_of(waiting_.begin(), waiting_.end(), [&](const auto& job) {
-        return tasks::run_of(job.leases.front().attempt) == each.first;
+        return run_of(job.leases.front().attempt) == each.first;
       });
       if (!is_wanted && !setup.report) {
         machine_.signal(setup.slot, SIGKILL);
@@ -448,18 +447,17 @@ class Worker {
   // Withdraws this worker from a test run that it cannot execute. The cluster then gives `attempts`
   // and the run's later tasks to other workers. `defect` describes the error. This worker stores
   // `defect.output` for the client to fetch.
-  void leave_run(const tasks::Shared& shared, const std::vector<std::string>& attempts,
+  void leave_run(const Shared& shared, const std::vector<std::string>& attempts,
                  const runner::Report& defect) {
     if (!attempts.empty()) {
-      const std::string run = tasks::run_of(attempts.front());
+      const std::string run = run_of(attempts.front());
       sessions_.begin(run, shared.key, wake_.get());
-      sessions_.keep(run, std::string(tasks::kDefectText), defect.output);
+      sessions_.keep(run, std::string(kDefectText), defect.output);
       link_.refuse(attempts, defect.message);
     }
   }
 
-  void start_job(const tasks::Shared& shared, std::vector<tasks::Lease> leases,
-                 Inputs::Found files) {
+  void start_job(const Shared& shared, std::vector<Lease> leases, Inputs::Found files) {
     link_.begin(attempts_of(leases));
     ActiveJob active;
     active.files = std::move(files);
@@ -501,9 +499,8 @@ class Worker {
     for (const uint32_t number : job.take_released()) {
       release(job.batch(), number);
     }
-    std::vector<tasks::TaskResult> results =
-        job.take_results(Machine::now(), outputs_.size(job.batch()));
-    for (tasks::TaskResult& result : results) {
+    std::vector<TaskResult> results = job.take_results(Machine::now(), outputs_.size(job.batch()));
+    for (TaskResult& result : results) {
       if (!result.whole_records.empty()) {
         sessions_.begin(job.run_number(), job.shared().key, wake_.get());
         sessions_.keep(job.run_number(), result.attempt, std::exchange(result.whole_records, {}));

@@ -22,7 +22,7 @@ namespace quorate::worker {
 
 struct WorkerOptions {
   client::Options client;
-  tasks::WorkerOffer offer;  // run_worker() sets the address
+  WorkerOffer offer;  // run_worker() sets the address
   // The worker's resources by ID, such as GPU 0 and GPU 1, whereas offer.slots has only their
   // number. They are allocated to CTest tests that declare RESOURCE_GROUPS.
   runner::Resources resources;

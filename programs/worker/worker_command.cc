@@ -18,12 +18,12 @@
 #include "programs/worker/commands.h"
 #include "programs/worker/worker.h"
 
-namespace quorate::cli {
+namespace quorate::worker {
 namespace {
 
 namespace fs = std::filesystem;
 
-constexpr Flag kWorkerFlags[] = {
+constexpr cli::Flag kWorkerFlags[] = {
     {"--pool", "POOL", "the pool to join (default: 'default')"},
     {"--name", "NAME", "name of the worker (default: the host name)"},
     {"--cpu", "N", "CPUs available to tasks (default: all)"},
@@ -76,7 +76,7 @@ Result<runner::Descriptor> lock_folder(const fs::path& folder) {
 
 // Chooses a worker name whose state directory is not locked by another worker. The default is the
 // host name, with a suffix if necessary: the second worker on host build-3 is called build-3-2.
-Result<runner::Descriptor> choose_name(const Arguments& arguments, worker::WorkerOptions& options) {
+Result<runner::Descriptor> choose_name(const cli::Arguments& arguments, WorkerOptions& options) {
   const fs::path all = arguments.value("--dir").value_or(state_folder().string());
   const std::optional<std::string> given = arguments.value("--name");
   const std::string first = given.value_or(runner::host_name());
@@ -90,7 +90,7 @@ Result<runner::Descriptor> choose_name(const Arguments& arguments, worker::Worke
   }
 }
 
-Status read_size_flags(const Arguments& arguments, worker::WorkerOptions& options) {
+Status read_size_flags(const cli::Arguments& arguments, WorkerOptions& options) {
   const std::pair<std::string_view, uint64_t*> sizes[] = {
       {"--memory", &options.offer.memory}, {"--keep-output", &options.output_bytes_max}};
   for (const auto& [flag, size] : sizes) {
@@ -101,7 +101,7 @@ Status read_size_flags(const Arguments& arguments, worker::WorkerOptions& option
     }
   }
   if (const auto text = arguments.value("--lease")) {
-    const Result<Duration> lease = parse_span(*text, "--lease", kTaskSpan);
+    const Result<Duration> lease = cli::parse_span(*text, "--lease", kTaskSpan);
     RETURN_IF_ERROR(lease);
     options.offer.lease = *lease;
   }
@@ -110,7 +110,7 @@ Status read_size_flags(const Arguments& arguments, worker::WorkerOptions& option
 
 // Reads --slots and --resource-spec-file. "--slots gpu=2" creates two resources of type gpu, with
 // the IDs 0 and 1, each of which one test can use at a time.
-Status read_slots(const Arguments& arguments, worker::WorkerOptions& options) {
+Status read_slots(const cli::Arguments& arguments, WorkerOptions& options) {
   const Result<Amounts> amounts = read_amounts(arguments.value("--slots").value_or(""), "--slots");
   RETURN_IF_ERROR(amounts);
   for (const auto& [name, count] : amounts->slots) {
@@ -132,9 +132,9 @@ Status read_slots(const Arguments& arguments, worker::WorkerOptions& options) {
   return Status::success();
 }
 
-Result<worker::WorkerOptions> worker_options(const Session& session) {
-  const Arguments& arguments = session.arguments();
-  worker::WorkerOptions options;
+Result<WorkerOptions> worker_options(const cli::Session& session) {
+  const cli::Arguments& arguments = session.arguments();
+  WorkerOptions options;
   options.client = session.client_options();
   options.client.on_retry = {};  // Link logs an outage once, not for each call
   options.offer.pool = arguments.value("--pool").value_or("default");
@@ -152,7 +152,7 @@ Result<worker::WorkerOptions> worker_options(const Session& session) {
   return options;
 }
 
-void add_labels(const Arguments& arguments, tasks::WorkerOffer& offer) {
+void add_labels(const cli::Arguments& arguments, WorkerOffer& offer) {
   utsname system = {};
   offer.labels = read_names(arguments.value("--labels").value_or(""));
   offer.labels.push_back(offer.name);
@@ -162,8 +162,8 @@ void add_labels(const Arguments& arguments, tasks::WorkerOffer& offer) {
   }
 }
 
-Exit run_worker_command(Session& session) {
-  Result<worker::WorkerOptions> options = worker_options(session);
+cli::Exit run_worker_command(cli::Session& session) {
+  Result<WorkerOptions> options = worker_options(session);
   if (!options.ok()) {
     return session.usage_error(options.status().message());
   }
@@ -180,27 +180,31 @@ Exit run_worker_command(Session& session) {
   options->log("pool " + options->offer.pool + ", " + std::to_string(options->offer.cpu) +
                (options->offer.cpu == 1 ? " processor" : " processors") + ", cluster at " +
                options->client.nodes.front());
-  const Status status = worker::run_worker(*options);
+  const Status status = run_worker(*options);
   if (!status.ok()) {
     return session.fail(status);
   }
-  return Exit::kDone;
+  return cli::Exit::kDone;
 }
 
 }  // namespace
 
-std::span<const Flag> worker_flags() { return kWorkerFlags; }
+}  // namespace quorate::worker
+
+namespace quorate::cli {
+
+std::span<const Flag> worker_flags() { return worker::kWorkerFlags; }
 
 Exit worker_main(const std::vector<std::string>& words, Io& io) {
   client::hide_environment();
   static constexpr Command kCommand = {"worker",
                                        "",
                                        "Run tasks of a cluster on this machine.",
-                                       kWorkerHelp,
-                                       kWorkerFlags,
+                                       worker::kWorkerHelp,
+                                       worker::kWorkerFlags,
                                        0,
                                        0,
-                                       run_worker_command};
+                                       worker::run_worker_command};
   return run_single(kCommand, words, io);
 }
 

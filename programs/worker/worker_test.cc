@@ -23,8 +23,6 @@ using runner::Event;
 using runner::Kind;
 using runner::Outcome;
 using runner::Process;
-using tasks::Lease;
-using tasks::TaskResult;
 
 Lease lease(int task, const std::string& payload) {
   return {"3-" + std::to_string(task) + "-50", "test " + std::to_string(task), payload, 0, {}};
@@ -124,7 +122,7 @@ TEST(job, a_single_command_gets_the_same_result_as_through_the_planner) {
     ends.push_back({static_cast<Outcome>(outcome)});
   }
   const std::string command = R"({"command": ["a"]})";
-  tasks::Shared shared;
+  Shared shared;
   for (const bool drops : {false, true}) {
     shared.drops_output_of_successes = drops;
     for (const End& end : ends) {
@@ -160,7 +158,7 @@ TEST(job, a_task_without_a_program_to_run_fails) {
 }
 
 TEST(job, a_process_gets_the_shared_settings_of_the_run_plus_those_of_its_task) {
-  tasks::Shared shared;
+  Shared shared;
   shared.folder = "/src";
   shared.environment = {"A=run", "B=run"};
   Job job(shared, {lease(1, R"({"command": ["a"], "folder": "sub", "environment": {"A": "own"}})")},
@@ -192,14 +190,14 @@ TEST(job, a_group_has_one_verdict_and_the_results_of_all_its_tests) {
   finish(job, *b, {}, "");
   const std::vector<TaskResult> results = job.take_results(Instant() + Duration::seconds(6), 0);
   EXPECT_EQ(outcomes(results), "3-1-50 failed; ");
-  const std::vector<runner::Record> records = tasks::unpack_records(results.at(0).output);
+  const std::vector<runner::Record> records = unpack_records(results.at(0).output);
   ASSERT_EQ(records.size(), 3U);
   EXPECT_FALSE(records[1].has_failed());
   EXPECT_TRUE(records[2].has_failed());
 }
 
 TEST(job, tests_of_pytest_are_reported_one_by_one) {
-  tasks::Shared shared;
+  Shared shared;
   shared.pytest = {"pytest"};
   Job job(shared,
           {lease(1, R"({"file": "t.py", "test": "t.py::a"})"),
@@ -335,11 +333,11 @@ TEST(inputs, a_run_whose_files_cannot_be_written_does_not_wait_for_them) {
   (void)inputs.find("7", "key");
   EXPECT_TRUE(inputs.is_wanted("7"));
   const std::string digest(64, 'a');
-  const tasks::Bundle bundle = {{"/project"}, {{"/project/a", digest, 1, false, ""}}};
-  EXPECT_EQ(inputs.take_list("7", tasks::to_json(bundle))->size(), 1U);
+  const Bundle bundle = {{"/project"}, {{"/project/a", digest, 1, false, ""}}};
+  EXPECT_EQ(inputs.take_list("7", to_json(bundle))->size(), 1U);
   std::filesystem::remove_all(folder);  // like a full disk, this makes all writes fail
   std::string piece;
-  tasks::put_piece({digest, 0, "x"}, piece);
+  put_piece({digest, 0, "x"}, piece);
   EXPECT_FALSE(inputs.take_contents("7", piece).ok());
   const Inputs::Found found = inputs.find("7", "key");
   EXPECT_EQ(found.state, Inputs::State::kFailed);
@@ -352,12 +350,12 @@ TEST(inputs, a_file_that_keeps_changing_fails_the_wait_with_its_name) {
   Inputs inputs(folder, 1'000'000);
   (void)inputs.find("7", "key");
   const std::string digest(64, 'a');
-  const tasks::Bundle bundle = {{"/project"}, {{"/project/a.db", digest, 1, false, ""}}};
+  const Bundle bundle = {{"/project"}, {{"/project/a.db", digest, 1, false, ""}}};
   std::string piece;
-  tasks::put_piece({digest, 0, "x"}, piece);
+  put_piece({digest, 0, "x"}, piece);
   int tries = 0;
   for (; tries < 100 && inputs.is_wanted("7"); ++tries) {
-    EXPECT_EQ(inputs.take_list("7", tasks::to_json(bundle))->size(), 1U);
+    EXPECT_EQ(inputs.take_list("7", to_json(bundle))->size(), 1U);
     EXPECT_FALSE(inputs.take_contents("7", piece).ok());
   }
   EXPECT_GT(tries, 10) << "most files can be sent soon";
@@ -373,15 +371,15 @@ class Client {
     const std::string path = ::testing::TempDir() + "client-" + std::to_string(getpid());
     for (const std::string& text : texts) {
       std::ofstream(path) << text;
-      const std::string digest = tasks::digest_of_file(path);
+      const std::string digest = digest_of_file(path);
       bundle_.files.push_back({"/project/" + text, digest, text.size(), false, ""});
-      tasks::put_piece({digest, 0, text}, pieces_.emplace_back());
+      put_piece({digest, 0, text}, pieces_.emplace_back());
     }
     std::filesystem::remove(path);
   }
   // Sends the file list, and returns the number of files whose content the worker lacks.
   [[nodiscard]] size_t list() const {
-    return inputs_.take_list(run_, tasks::to_json(bundle_)).value().size();
+    return inputs_.take_list(run_, to_json(bundle_)).value().size();
   }
   [[nodiscard]] Status send(size_t file) const {
     return inputs_.take_contents(run_, pieces_[file]);
@@ -390,7 +388,7 @@ class Client {
  private:
   Inputs& inputs_;
   const std::string run_;
-  tasks::Bundle bundle_;
+  Bundle bundle_;
   std::vector<std::string> pieces_;
 };
 
@@ -431,9 +429,9 @@ TEST(inputs, no_file_is_created_through_a_symlink) {
   std::filesystem::create_directories(folder / "outside");
   Inputs inputs(folder / "files", 1'000);
   (void)inputs.find("1", "key");
-  const tasks::Bundle bundle = {
+  const Bundle bundle = {
       {"/p"}, {{"/p/l", "", 0, false, folder / "outside"}, {"/p/l/m", "", 0, false, "x"}}};
-  ASSERT_TRUE(inputs.take_list("1", tasks::to_json(bundle)).ok());
+  ASSERT_TRUE(inputs.take_list("1", to_json(bundle)).ok());
   EXPECT_EQ(inputs.find("1", "key").state, Inputs::State::kFailed);
   EXPECT_TRUE(std::filesystem::is_empty(folder / "outside"));
 }
@@ -444,7 +442,7 @@ TEST(inputs, a_file_that_a_power_failure_has_damaged_is_sent_again) {
   std::filesystem::create_directories(contents);
   const auto keep = [&contents](const std::string& text) {
     std::ofstream(contents + "new") << text;
-    std::string digest = tasks::digest_of_file(contents + "new");
+    std::string digest = digest_of_file(contents + "new");
     std::filesystem::rename(contents + "new", contents + digest);
     return digest;
   };
@@ -455,12 +453,12 @@ TEST(inputs, a_file_that_a_power_failure_has_damaged_is_sent_again) {
   std::ofstream(contents + zeros) << std::string(9, '\0');
   Inputs inputs(folder, 1'000'000);
   (void)inputs.find("run", "key");
-  const tasks::Bundle bundle{{"/p"},
-                             {{"/p/a", sound, 5, false, ""},
-                              {"/p/b", empty, 9, false, ""},
-                              {"/p/c", zeros, 9, false, ""},
-                              {"/p/d", "", 0, false, "a"}}};
-  const auto missing = inputs.take_list("run", tasks::to_json(bundle));
+  const Bundle bundle{{"/p"},
+                      {{"/p/a", sound, 5, false, ""},
+                       {"/p/b", empty, 9, false, ""},
+                       {"/p/c", zeros, 9, false, ""},
+                       {"/p/d", "", 0, false, "a"}}};
+  const auto missing = inputs.take_list("run", to_json(bundle));
   std::filesystem::remove_all(folder);
   ASSERT_TRUE(missing.ok()) << missing.status().message();
   EXPECT_EQ(std::set<std::string>(missing->begin(), missing->end()),
