@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "programs/worker/terminal.h"
 
+#include <poll.h>
 #include <sys/ioctl.h>
 #include <unistd.h>
 
@@ -21,10 +22,15 @@ constexpr std::string_view kFrameEnd = "\x1b[?2026l";
 bool write_all(int descriptor, std::string_view bytes) {
   while (!bytes.empty()) {
     const ssize_t count = write(descriptor, bytes.data(), bytes.size());
-    if (count < 0 && errno != EINTR && errno != EAGAIN) {
+    if (count >= 0) {
+      bytes.remove_prefix(static_cast<size_t>(count));
+    } else if (errno == EAGAIN) {
+      // Another process that shares the descriptor may have made it non-blocking.
+      pollfd writable = {.fd = descriptor, .events = POLLOUT, .revents = 0};
+      (void)poll(&writable, 1, -1);  // the next write reports any error
+    } else if (errno != EINTR) {
       return false;
     }
-    bytes.remove_prefix(static_cast<size_t>(std::max<ssize_t>(count, 0)));
   }
   return true;
 }

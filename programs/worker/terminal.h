@@ -12,7 +12,7 @@
 
 namespace quorate::worker {
 
-// Returns false on a write error, such as a closed pipe.
+// Blocks until all bytes are written. Returns false on a write error, such as a closed pipe.
 bool write_all(int descriptor, std::string_view bytes);
 
 class Terminal {
