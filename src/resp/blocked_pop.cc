@@ -4,6 +4,7 @@
 #include <algorithm>
 #include <utility>
 
+#include "base/assert.h"
 #include "base/mutant.h"
 #include "state/slots.h"
 
@@ -48,6 +49,7 @@ BlockedPop::BlockedPop(const Parts& parts, const redis::Command& command,
       done_(std::move(done)) {}
 
 void BlockedPop::start(Arguments arguments, const redis::KeyUses& uses, uint16_t slot) {
+  ASSERT(state_ == State::kFirstAttempt && words_.empty());
   redis::append_command(arguments, words_);
   slot_ = slot;
   started_at_ = parts_.backend.clock.now();
@@ -129,6 +131,7 @@ void BlockedPop::retry(bool expects_element) {
 }
 
 void BlockedPop::send(Attempt attempt) {
+  ASSERT(state_ == State::kFirstAttempt || state_ == State::kRetrying);
   pop_id_ = parts_.history.next_id();
   parts_.pipeline.start(
       {.commands = words_,
@@ -141,6 +144,8 @@ void BlockedPop::send(Attempt attempt) {
 }
 
 void BlockedPop::on_answer(const Status& status, const kv::Ran& ran) {
+  ASSERT(state_ == State::kFirstAttempt || state_ == State::kRetrying,
+         "a command must not end or wait while its attempt is in flight");
   if (status.ok() && ran.end == kv::Ran::End::kWrites) {
     return pop_after_earlier_commands(ran.revision);
   }
@@ -199,6 +204,7 @@ void BlockedPop::wait(const kv::Ran& ran) {
 
 // The command waits forever if the timeout is zero or exceeds the maximum TTL.
 void BlockedPop::begin_timeout(uint64_t millis) {
+  ASSERT(timer_ == env::TimerId::kNone);
   if (millis == 0 || millis > limits::kTtlMillisMax) {
     return;
   }
@@ -229,6 +235,7 @@ void BlockedPop::end_if_waiting() {
 }
 
 void BlockedPop::end(const Status& status, std::string_view reply) {
+  ASSERT(state_ != State::kDone);
   // The callback done_ may drop the last other references to this object and to the connection.
   const std::shared_ptr<BlockedPop> self = shared_from_this();
   const std::shared_ptr<Connection> owner = parts_.connection.shared_from_this();
@@ -274,6 +281,7 @@ WaitQueues::Positions WaitQueues::join(BlockedPop& pop, kv::KeyspaceId keyspace,
 }
 
 WaitQueues::Pops WaitQueues::leave(GroupId group, const Positions& positions, bool wakes_others) {
+  ASSERT(groups_.contains(group) && positions_ >= positions.size());
   Pops successors;
   positions_ -= positions.size();
   for (const auto& [entry, position] : positions) {
@@ -289,6 +297,7 @@ WaitQueues::Pops WaitQueues::leave(GroupId group, const Positions& positions, bo
       queues_.erase(entry);
     }
   }
+  ASSERT(queues_.empty() == (positions_ == 0));
   if (--groups_[group].pops == 0) {
     groups_.erase(group);
     feed_.leave(group, *this);
@@ -297,6 +306,7 @@ WaitQueues::Pops WaitQueues::leave(GroupId group, const Positions& positions, bo
 }
 
 Revision WaitQueues::follow(GroupId group, Revision after) {
+  ASSERT(groups_.contains(group), "invariant 1: a command must join its queues before it waits");
   std::optional<Revision>& followed_after = groups_[group].followed_after;
   if (!followed_after.has_value()) {
     followed_after = after;
@@ -319,6 +329,8 @@ void WaitQueues::on_change(GroupId, kv::KeyspaceId keyspace, const kv::Change& c
   Pops woken;
   uint64_t elements = change.count;
   for (BlockedPop* const pop : entry->second) {
+    ASSERT(pop->state() != BlockedPop::State::kDone,
+           "invariant 1: a finished command must not use up a wakeup");
     const bool reads_stream = pop->awaited_type() == redis::Type::kStream;
     const bool can_pop = change.kind == kv::Change::Kind::kPut &&
                          pop->awaited_type() == change.type &&
@@ -384,6 +396,7 @@ bool UnackedPops::Pop::must_go_back(Instant now) const {
 // (see BlockedPop::start()), because the new pop has implicitly acknowledged that one.
 void UnackedPops::add(Connection& connection, PopHistory& history, GroupId group,
                       std::string pop_id) {
+  ASSERT(has_timer_ || pops_.empty(), "invariant 3: each pop must be acknowledged or put back");
   history.last_reply_end = connection.output_end();
   pops_[{history.client, history.series, group}] = {std::move(pop_id), connection.weak_from_this(),
                                                     history.last_reply_end,
@@ -403,6 +416,7 @@ void UnackedPops::on_closed(const PopHistory& history) {
 }
 
 void UnackedPops::release_due() {
+  ASSERT(has_timer_);
   const Instant now = backend_.clock.now();
   std::map<std::pair<GroupId, bool>, std::vector<std::string>> due;
   for (auto at = pops_.begin(); at != pops_.end();) {

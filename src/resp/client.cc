@@ -584,6 +584,7 @@ void Client::send_alone(const Table::Entry& entry, Arguments arguments, Route ro
 }
 
 void Client::block(const redis::Command& command, Arguments arguments, Route route) {
+  ASSERT(blocked_ == nullptr || connection_.is_closed());
   const BlockedPop::Parts parts{context_,
                                 context_.wait_queues,
                                 context_.unacked_pops,
@@ -628,6 +629,7 @@ void Client::run_in(const std::vector<GroupId>& groups, Arguments words, Answere
       if (!join->reply.starts_with('-')) {
         join->reply = ran.replies;
       }
+      ASSERT(join->groups_left > 0);
       if (--join->groups_left == 0) {
         join->done(join->failure, join->reply);
       }

@@ -15,6 +15,7 @@
 #include <string>
 #include <vector>
 
+#include "base/assert.h"
 #include "base/hash.h"
 #include "resp/blocked_pop.h"
 #include "resp/context.h"
@@ -136,7 +137,10 @@ class Client final : public Session {
   [[nodiscard]] bool is_blocked() const { return blocked_ != nullptr && blocked_->is_blocked(); }
   // Ends the wait of a blocking command such as BLPOP. The client gets `error`, or the reply for a
   // timeout if `error` is empty. REQUIRES: is_blocked().
-  void unblock(std::string_view error) { blocked_->unblock(error); }
+  void unblock(std::string_view error) {
+    ASSERT(is_blocked());
+    blocked_->unblock(error);
+  }
 
   // ---- for handlers that send data commands -----------------------------------------------------
   // Returns the error text if the user may not use this command with any keys, otherwise an empty
@@ -194,6 +198,7 @@ class Client final : public Session {
     return connection_.in_flight() == 0 || (order == order_ && order != Order::kExclusive);
   }
   [[nodiscard]] Ticket begin(Order order, size_t expected_bytes = 0) {
+    ASSERT(may_begin(order), "only commands of the same kind may overlap");
     order_ = order;
     return connection_.begin(&current_->stats, expected_bytes);
   }

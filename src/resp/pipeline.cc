@@ -4,6 +4,7 @@
 #include <algorithm>
 #include <utility>
 
+#include "base/assert.h"
 #include "base/mutant.h"
 #include "base/shrink.h"
 #include "resp/command.h"
@@ -86,6 +87,8 @@ bool Pipeline::has_room(const redis::Command& command, Arguments arguments, uint
 
 void Pipeline::add(const redis::Command& command, Arguments arguments, uint16_t slot,
                    Ticket ticket) {
+  ASSERT(next_.tickets.size() < kRunCommandsMax);
+  ASSERT(next_.tickets.empty() || next_.tickets.back() < ticket, "commands must keep their order");
   if (next_.tickets.empty()) {
     next_.permitted_at = scope_.checked_at();
   }
@@ -98,6 +101,7 @@ bool Pipeline::flush() {
   if (state_ != State::kIdle || next_.tickets.empty()) {
     return false;
   }
+  ASSERT(sent_.tickets.empty() && !sent_.done, "at most one batch may be in flight");
   // The two batches swap their buffers, so that a steady pipeline allocates nothing.
   sent_.commands.swap(next_.commands);
   sent_.tickets.swap(next_.tickets);
@@ -112,10 +116,12 @@ bool Pipeline::flush() {
 }
 
 void Pipeline::start(Batch batch) {
+  ASSERT(batch.done && batch.tickets.empty());
   if (state_ != State::kIdle) {
     started_.push_back(std::move(batch));
     return;
   }
+  ASSERT(sent_.tickets.empty() && !sent_.done, "at most one batch may be in flight");
   sent_ = std::move(batch);
   begin_batch();
 }
@@ -270,8 +276,12 @@ bool Pipeline::send_as_put(SessionId session) {
 }
 
 void Pipeline::send_later(Duration pause) {
+  ASSERT(state_ != State::kIdle);
   state_ = State::kPaused;
-  backend_.run_after(pause, [this, owner = connection_.shared_from_this()] { send(); });
+  backend_.run_after(pause, [this, owner = connection_.shared_from_this()] {
+    ASSERT(state_ == State::kPaused, "a paused batch must be resumed only once");
+    send();
+  });
 }
 
 // ---- answers ------------------------------------------------------------------------------------
@@ -300,6 +310,7 @@ void Pipeline::note_script_calls(const kv::Ran& ran) {
 }
 
 void Pipeline::on_answer(const kv::Ran& ran) {
+  ASSERT(state_ == State::kSent && deadline_ != Instant::never());
   note_write(ran.first_revision, ran.revision);
   note_script_calls(ran);
   if (sent_.is_probe && ran.end == kv::Ran::End::kWrites) {
@@ -323,6 +334,7 @@ void Pipeline::on_answer(const kv::Ran& ran) {
   report_if_slow(ran.sizes.size());
   backend_.lookups += ran.lookups;
   if (uses_other_protocol_) {
+    ASSERT(sent_.tickets.empty(), "a command with ONCE must be sent alone");
     const std::string replies = convert_replies(ran.replies, connection_.protocol());
     kv::Ran converted = ran;
     converted.replies = replies;
@@ -398,6 +410,7 @@ void report_failure(Backend& backend, const Scope& scope, const FailedRequest& r
 }
 
 void Pipeline::on_failure(const Status& status) {
+  ASSERT(state_ == State::kSent);
   if (may_have_other_protocol(sent_.options, status) &&
       !std::exchange(uses_other_protocol_, true)) {
     return send();
@@ -429,6 +442,7 @@ void Pipeline::on_failure(const Status& status) {
 }
 
 void Pipeline::end_batch(const Status& status, const kv::Ran& ran) {
+  ASSERT(state_ == State::kSent);
   state_ = State::kIdle;
   if (sent_.done) {
     Batch ended = std::exchange(sent_, {});  // the callback may start another batch

@@ -88,10 +88,12 @@ void Scope::recheck() {
     return;
   }
   checked_at_ = now;
+  ASSERT(waiting_for_check_.empty());
   state_ = State::kChecking;
   backend_.gate->admit(
       credentials_, /*peer=*/"",
       [this, login = logins_, owner = connection_.shared_from_this()](Result<CallerRef> admitted) {
+        ASSERT(is_checking());
         state_ = State::kCurrent;
         checked_at_ = backend_.clock.now();  // otherwise a slow check would be repeated at once
         if (login == logins_) {              // otherwise the client has logged in again meanwhile
@@ -111,6 +113,7 @@ void Scope::recheck() {
 }
 
 void Scope::end_recheck(const Result<CallerRef>& admitted) {
+  ASSERT(caller_ != nullptr && !is_anonymous(), "a recheck must not undo a logout");
   // If this node cannot read the list of users right now, the client keeps its old rights.
   if (admitted.status().code() == Code::kUnavailable) {
     return;

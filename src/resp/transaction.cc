@@ -4,6 +4,7 @@
 
 #include <algorithm>
 
+#include "base/assert.h"
 #include "base/limits.h"
 #include "resp/families.h"
 #include "resp/place.h"
@@ -37,6 +38,7 @@ Transaction::Contents& Transaction::contents() {
 }
 
 std::string_view Transaction::queue(Table::Entry& entry, Arguments arguments, bool is_in_machine) {
+  ASSERT(is_open());
   Contents& all = contents();
   const uint32_t flags = entry.row->flags;
   const bool is_cluster_read = !is_in_machine && (flags & kAfterCommit) != 0;
@@ -81,6 +83,7 @@ std::string_view Transaction::queue(Table::Entry& entry, Arguments arguments, bo
 }
 
 std::string_view Transaction::watch(std::span<const Watched> keys) {
+  ASSERT(!is_open(), "MULTI must wait for a WATCH in flight");
   Contents& all = contents();
   size_t bytes = all.watched_bytes;
   for (const Watched& watched : keys) {
@@ -99,6 +102,7 @@ std::string_view Transaction::watch(std::span<const Watched> keys) {
 
 std::unique_ptr<Transaction::Contents> Transaction::extract() {
   contents();
+  ASSERT(contents_->command_bytes + contents_->watched_bytes <= kTransactionBytesMax);
   state_ = State::kNone;
   return std::move(contents_);
 }
@@ -200,6 +204,7 @@ void write_exec(const Exec& exec, const kv::Ran& ran) {
       reply.out().append(sequence);
     });
     if (next == all.end()) {
+      ASSERT(part + 1 == exec.parts.end(), "each part of the reply must be written");
       return;
     }
     const Action& action = next->entry->row->action;

@@ -19,6 +19,7 @@
 #include <string_view>
 #include <vector>
 
+#include "base/assert.h"
 #include "listener/byte_budget.h"
 #include "resp/table.h"
 
@@ -57,7 +58,10 @@ class Transaction {
   explicit Transaction(listener::ByteShare share) : share_(std::move(share)) {}
 
   // REQUIRES: state() is kNone.
-  void begin() { state_ = State::kQueuing; }
+  void begin() {
+    ASSERT(!is_open() && queued() == 0);
+    state_ = State::kQueuing;
+  }
   // Makes EXEC fail, because a command was rejected after MULTI. Does nothing outside a
   // transaction.
   void abort() {
@@ -70,7 +74,10 @@ class Transaction {
                                        bool is_in_machine);
   [[nodiscard]] std::string_view watch(std::span<const Watched> keys);
   // REQUIRES: state() is kNone.
-  void unwatch() { contents_.reset(); }
+  void unwatch() {
+    ASSERT(!is_open());
+    contents_.reset();
+  }
   // Ends the transaction and all watches, and returns their data.
   std::unique_ptr<Contents> extract();
 

@@ -90,6 +90,7 @@ bool Connection::take_next() {
 }
 
 void Connection::offer(Arguments arguments) {
+  ASSERT(is_open() && !arguments.empty());
   if (skip_ == Skip::kNext) {
     skip_ = Skip::kThis;
   }
@@ -144,6 +145,9 @@ Reply Connection::reply() {
 }
 
 Ticket Connection::begin(CallStats* stats, size_t expected) {
+  ASSERT(in_flight() <= slots_.size());
+  ASSERT(in_flight() > 0 || is_closed() || (asked_bytes_ == 0 && expected_bytes_ == 0),
+         "finished commands must not count against the limits");
   if (in_flight() == slots_.size()) {
     grow_slots();
   }

@@ -20,6 +20,7 @@
 #include <utility>
 #include <vector>
 
+#include "base/assert.h"
 #include "base/histogram.h"
 #include "listener/connection.h"
 #include "redis/wire/reply.h"
@@ -155,7 +156,10 @@ class Connection final : public listener::Connection {
     return ticket - head_ < in_flight() && !slot(ticket).done;
   }
   // REQUIRES: is_awaited(ticket).
-  [[nodiscard]] Instant begun_at(Ticket ticket) { return slot(ticket).begun; }
+  [[nodiscard]] Instant begun_at(Ticket ticket) {
+    ASSERT(is_awaited(ticket));
+    return slot(ticket).begun;
+  }
   using listener::Connection::is_closed;
   // True if the client has disconnected while its input waits for earlier commands to finish. The
   // socket is not read during that time, so this polls it explicitly.

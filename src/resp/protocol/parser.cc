@@ -145,6 +145,7 @@ Parser::Outcome Parser::next(std::string_view input) {
     pieces_.clear();
     arguments_.clear();
   }
+  ASSERT(at_ <= input.size(), "the caller must pass an incomplete command again");
   if (left_ < 0) {
     if (input.empty()) {
       return more(1);
@@ -168,6 +169,7 @@ Parser::Outcome Parser::next(std::string_view input) {
 }
 
 Parser::Outcome Parser::end(Outcome outcome) {
+  ASSERT(at_ > 0, "the parser must make progress");
   done_ = true;
   is_first_ = is_first_ && outcome != Outcome::kCommand;
   return outcome;
@@ -287,6 +289,7 @@ Parser::Outcome Parser::read_piece(std::string_view input) {
     }
   }
   const auto size = static_cast<size_t>(piece_bytes_);
+  ASSERT(left_ > 0 && at_ <= input.size());
   if (input.size() - at_ < size + 2) {
     return more(at_ + size + 2);
   }

@@ -5,6 +5,8 @@
 #include <deque>
 #include <string>
 
+#include "base/assert.h"
+
 namespace quorate::resp {
 
 namespace {
@@ -138,6 +140,7 @@ void Feed::read(GroupId group) {
 void Feed::read_replica(GroupId group, const kv::State& state, Revision after) {
   const kv::History& history = history_of(state);
   const Revision end = state.history().end();
+  ASSERT(history.begin() <= after, "invariant 2: lost changes must be reported as a gap");
   if (history.end() <= after) {
     return deliver(group, after, {.through = end, .revision = end});
   }
@@ -204,6 +207,7 @@ void Feed::skip_lost(GroupId group, Revision after) {
 
 void Feed::end_question(GroupId group, bool is_answered) {
   Source& source = sources_[group];
+  ASSERT(source.is_asking);
   source.is_asking = false;
   source.rested_at = clock_.now() + kAskPause;
   if (!is_answered) {

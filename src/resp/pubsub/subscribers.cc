@@ -4,6 +4,7 @@
 
 #include <algorithm>
 
+#include "base/assert.h"
 #include "base/mutant.h"
 #include "resp/families.h"
 #include "resp/place.h"
@@ -70,6 +71,9 @@ void push_bytes(Connection& connection, std::string_view bytes) {
 
 const Subscriber::Topics& Subscriber::begin(State state, Kind kind, Arguments names,
                                             Ticket ticket) {
+  ASSERT(state != State::kIdle);
+  ASSERT(state_ == State::kIdle && pending_ == nullptr);
+  ASSERT(topics_.size() == count(Kind::kChannel) + count(Kind::kPattern) + count(Kind::kShard));
   if (topics_.empty()) {
     keyspace_ = scope_.keyspace();
   }
@@ -104,6 +108,7 @@ const Subscriber::Topics& Subscriber::begin(State state, Kind kind, Arguments na
 }
 
 Subscriber::Topics Subscriber::confirm(const Subscriptions::Revisions& revisions) {
+  ASSERT(state_ != State::kIdle && pending_ != nullptr);
   const bool subscribes = std::exchange(state_, State::kIdle) == State::kSubscribing;
   const std::unique_ptr<Pending> pending = std::move(pending_);
   // Messages were buffered while the SUBSCRIBE or UNSUBSCRIBE was pending. Keep the order of the
@@ -132,6 +137,7 @@ Subscriber::Topics Subscriber::confirm(const Subscriptions::Revisions& revisions
 }
 
 bool Subscriber::send(std::string_view topic, GroupId group, const kv::Change& message) {
+  ASSERT((state_ == State::kIdle) == (pending_ == nullptr));
   const size_t size = sizeof(Buffered) + topic.size() + message.key.size() + message.value.size();
   const size_t wanted = size + (state_ == State::kIdle ? 0 : pending_->message_bytes);
   if (connection_.output_bytes() + wanted > kUnreadBytesMax || !connection_.has_room_for(wanted)) {
@@ -302,6 +308,7 @@ void Subscribers::add_to_topic(Subscriber& subscriber, const std::string& topic)
 void Subscribers::remove_from_topic(Subscriber& subscriber, const std::string& topic) {
   auto& topics = audiences_[subscriber.keyspace()].topics;
   const auto found = topics.find(topic);
+  ASSERT(found != topics.end() && bytes_ >= bytes_of(name_in(topic)));
   Topic& entry = found->second;
   entry.members.erase(subscriber.connection().id());
   if (entry.pattern) {
@@ -309,6 +316,7 @@ void Subscribers::remove_from_topic(Subscriber& subscriber, const std::string& t
   }
   bytes_ -= bytes_of(name_in(topic));
   if (entry.members.empty()) {
+    ASSERT(entry.staying == 0, "PUBLISH must not count subscribers that have left");
     if (entry.pattern) {
       pattern_weight_ -= weight_of(name_in(topic));
     }
@@ -337,6 +345,7 @@ bool Subscribers::update_count(kv::KeyspaceId keyspace, const std::string& topic
         });
   }
   size_t& staying = audience.topics.at(topic).staying;
+  ASSERT(is_increase || staying > 0);
   staying = is_increase ? staying + 1 : staying - 1;
   audience.subscriptions->set(topic, staying);
   return true;
@@ -478,6 +487,8 @@ void Subscribers::close_audience(kv::KeyspaceId keyspace, const std::shared_ptr<
     audience.subscriptions->forget(keep);
   }
   audiences_.erase(keyspace);
+  ASSERT(!audiences_.empty() ||
+         (bytes_ == 0 && pattern_weight_ == 0 && pattern_subscriptions_ == 0));
 }
 
 void Subscribers::stop(UniqueFunction<void()> done) {

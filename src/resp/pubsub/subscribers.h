@@ -25,6 +25,7 @@
 #include <string>
 #include <vector>
 
+#include "base/assert.h"
 #include "base/glob.h"
 #include "base/lifetime.h"
 #include "redis/messages.h"
@@ -63,6 +64,7 @@ class Subscriber {
   // REQUIRES: state() is not kIdle.
   template <class F>
   [[nodiscard]] auto while_pending(F callback) const {
+    ASSERT(pending_ != nullptr);
     return pending_->lifetime.guard(std::move(callback));
   }
 

@@ -3,6 +3,7 @@
 
 #include <algorithm>
 
+#include "base/assert.h"
 #include "redis/command.h"
 #include "state/sessions.h"
 
@@ -48,10 +49,13 @@ void Subscriptions::set(const std::string& topic, size_t count) {
 }
 
 void Subscriptions::when_written(UniqueFunction<void(const Revisions&)> done) {
+  ASSERT(!batches_.empty() && batches_.back().commands.empty());
   batches_.back().waiting.push_back(std::move(done));
 }
 
 void Subscriptions::send_batch() {
+  ASSERT(!batches_.empty() && batches_.front().commands.empty(),
+         "at most one batch may be in flight");
   Batch& batch = batches_.front();
   const std::string listener = std::to_string(listener_);
   for (const auto& [topic, count] : batch.counts) {
@@ -68,6 +72,7 @@ void Subscriptions::send_batch() {
 }
 
 void Subscriptions::send_to(GroupId group) {
+  ASSERT(!batches_.empty() && !batches_.front().commands.empty());
   const auto on_answer = [this, group](const Result<kv::Ran>& ran, const state::Origin&) {
     if (row_of(ran.status().code()).retry != Retry::kNo) {
       backend_.timer.start(backend_.clock.now() + kRepeatAfter,
@@ -87,6 +92,7 @@ void Subscriptions::send_to(GroupId group) {
 }
 
 void Subscriptions::on_reached(GroupId group, Revision revision) {
+  ASSERT(!batches_.empty() && !batches_.front().reached.contains(group));
   batches_.front().reached[group] = revision;
   if (is_lost_ || batches_.front().reached.size() < renewed_.size()) {
     return;

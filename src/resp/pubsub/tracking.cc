@@ -3,6 +3,8 @@
 
 #include <algorithm>
 
+#include "base/assert.h"
+
 namespace quorate::resp {
 namespace {
 
@@ -124,6 +126,9 @@ void Tracker::invalidate_all() {
 // has not read its keys yet.
 void Tracker::flush(const Subscribers& subscribers, env::Timer& timer) {
   const auto [first, end] = connection_.open_tickets();
+  ASSERT(waits_until_ <= end, "invariant 2: invalidations wait only for earlier replies");
+  ASSERT(fresh_.bytes <= kInvalidationBytesMax, "invariant 3: too many keys invalidate all keys");
+  ASSERT(state_ != State::kIdle || (waiting_.empty() && fresh_.empty()));
   while (!waiting_.empty() || !fresh_.empty()) {
     if (waiting_.empty()) {
       waiting_ = std::exchange(fresh_, {});
@@ -142,11 +147,13 @@ bool Tracker::resume() {
   if (state_ != State::kAwaitingReply) {
     return false;
   }
+  ASSERT(!waiting_.empty());
   state_ = State::kPending;
   return true;
 }
 
 void Tracker::send(Invalidations invalidations, const Subscribers& subscribers, env::Timer& timer) {
+  ASSERT(!invalidations.is_all || (invalidations.keys.empty() && invalidations.undecided.empty()));
   for (Undecided& change : invalidations.undecided) {
     if (!has_written(change.group, change.revision)) {
       invalidations.keys[change.message].insert(std::move(change.key));
@@ -194,6 +201,7 @@ void Tracking::start(Connection& connection, Scope& scope, Tracker::Options opti
   const auto join = std::make_shared<Join>(connection.shared_from_this(), std::move(options),
                                            std::move(done), groups.size());
   const auto on_group_done = [this, join, &scope] {
+    ASSERT(join->groups_left > 0 && starting_ > 0);
     if (--join->groups_left > 0) {
       return;
     }
@@ -252,6 +260,7 @@ void Tracking::tick() {
     backend_.run_after(kTrackingTick, [this] { tick(); });
     return;
   }
+  ASSERT(readers_.empty() && broadcast_.empty(), "invariant 1: tracked keys need the change feed");
   for (const GroupId group : std::exchange(followed_, {})) {
     feed_.leave(group, *this);
   }
@@ -280,6 +289,7 @@ void Tracking::before_read(uint64_t connection, uint64_t command, const redis::K
   if (tracker == nullptr || !tracker->tracks(command)) {
     return;
   }
+  ASSERT(!followed_.empty(), "invariant 1: the change feed must run before a key is read");
   const Scope& scope = tracker->scope();
   for (const redis::KeyUse& use : uses) {
     if (scope.keyspace() != tracker->keyspace()) {
@@ -311,6 +321,7 @@ void Tracking::set_keys_max(size_t count) {
   keys_max_ = count;
   while ((count > 0 && readers_.size() > count) ||
          key_bytes_ + items_ * kTrackedBytes > kTrackedBytesMax) {
+    ASSERT(!readers_.empty());
     invalidate(readers_.begin());
   }
 }
@@ -357,6 +368,7 @@ void Tracking::on_gap(GroupId) {
 
 void Tracking::invalidate(Readers::iterator entry, GroupId group, const kv::Change* change) {
   const std::string& key = entry->first.second;
+  ASSERT(items_ >= entry->second.size() && key_bytes_ >= kTrackedBytes + key.size());
   items_ -= std::erase_if(entry->second, [&](uint64_t id) {
     Tracker* const tracker = find(id);
     if (tracker == nullptr || broadcast_.contains(id)) {
