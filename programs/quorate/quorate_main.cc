@@ -143,7 +143,7 @@ std::vector<Topic> service_topics() {
       {"cache", "", run_client<cli::cache_main>, cli::cache_commands()},
       {"stream", "", run_client<cli::stream_main>, cli::stream_commands()},
       {"runs", "", run_client<cli::runs_main>, cli::runs_commands()},
-      {"workers", "show and drain the workers", run_client<cli::workers_main>,
+      {"workers", "show and drain the task workers", run_client<cli::workers_main>,
        cli::workers_commands()},
       {"worker",
        "run tasks of the cluster on this machine",
@@ -152,7 +152,7 @@ std::vector<Topic> service_topics() {
        {},
        cli::completion_flags(cli::worker_flags())},
       {"exec",
-       "run a command on any available worker",
+       "run a command on any available task worker",
        run_client<cli::exec_main>,
        {},
        {},
@@ -242,12 +242,13 @@ std::vector<Topic> cluster_topics() {
        {},
        cli::completion_flags(restore_flags())},
       {"user", "manage users", run_client<cli::user_main>, cli::user_commands()},
-      {"token", "manage tokens for programs", run_client<cli::token_main>, cli::token_commands()}};
+      {"token", "manage access tokens for programs", run_client<cli::token_main>,
+       cli::token_commands()}};
 }
 
 std::vector<Topic> other_topics() {
   return {{"test",
-           "run the tests of a project in parallel, here or on workers",
+           "run the tests of a project in parallel, here or on task workers",
            quorate::cli::test_main,
            {},
            test_items(),
