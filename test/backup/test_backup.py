@@ -382,8 +382,8 @@ def test_a_backup_that_does_not_fit_into_memory_changes_nothing(directory, tmp_p
         done = run(small.start(), "restore", path)
         assert done.returncode == 1 and b"does not fit" in done.stderr, done
         assert not contents(small)
-        time.sleep(0.2)  # the node measures its memory again
-        assert run(small, "kv", "put", "a", "1").returncode == 0
+        # The node accepts writes as soon as it has measured its memory again.
+        small.wait(lambda: "" if run(small, "kv", "put", "a", "1").returncode == 0 else "refused")
 
 
 def test_a_node_without_a_replica_forwards_a_backup_and_a_restore(directory, tmp_path):

@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Black-box tests of locks over HTTP, with Redis clients and from Python."""
+import contextlib
 import json
 import os
 import subprocess
@@ -38,6 +39,12 @@ def post(node, path, body, timeout=30.0):
         return client.call("POST", path, json.dumps(body))
     finally:
         client.close()
+
+
+def wait_for_waiter(cluster, lock):
+    with contextlib.closing(Client(cluster.running()[0].http)) as client:
+        cluster.wait(lambda: "" if client.get(f"/v1/locks/{lock}").json()["waiters"]
+                     else f"no client waits for {lock}")
 
 
 def in_threads(jobs):
@@ -267,7 +274,7 @@ def test_locks_work_over_the_redis_protocol(shared):
     waiter = threading.Thread(target=lambda: tokens.append(
         b.execute_command("LOCK.ACQUIRE", "resp", "SHARED", "b", "WAIT", 20_000)))
     waiter.start()
-    time.sleep(0.2)
+    wait_for_waiter(shared, "resp")
     assert a.execute_command("LOCK.RELEASE", "resp", "a", "TOKEN", token) == 0
     waiter.join(20)
     assert tokens[0] > token
@@ -514,7 +521,7 @@ def test_the_python_lock_recipes_work(shared):
         terms = []
         waiter = threading.Thread(target=lambda: terms.append(elections[1].campaign()))
         waiter.start()
-        time.sleep(0.2)
+        wait_for_waiter(shared, "py/leader")
         elections[0].resign()
         waiter.join(20)
         assert terms[0] > term and elections[1].is_leader and not elections[0].is_leader
