@@ -98,7 +98,9 @@ MessagePage QueueReader::peek(const Peek& query) const {
       page.more = true;
       break;
     }
-    course = kind == Kind::kDead ? course : course_of(parts.id);
+    if (kind != Kind::kDead) {
+      course = course_of(parts.id);
+    }
     page.messages.push_back(view(parts.id, message, course));
   }
   return page;
@@ -137,7 +139,9 @@ bool QueueReader::copy_messages(MessageId after, Copied& page) const {
         (!page.messages.empty() && bytes > limits::kScanBytesMax)) {
       return false;
     }
-    course = is_dead ? course : course_of(next.id());
+    if (!is_dead) {
+      course = course_of(next.id());
+    }
     page.messages.push_back({view(next.id(), message, course), message.expires_at});
     next.next();
   }

@@ -198,7 +198,9 @@ Status State::become_partition(Queue& queue, const Partitioned& command) {
   if (is_same) {
     return Status::success();
   }
-  partitioned_ += settings.partitions == 1 ? 1 : 0;
+  if (settings.partitions == 1) {
+    ++partitioned_;
+  }
   ++wake_count_;
   settings.partitions = command.partitions;
   queue.record.partition = command.partition;
@@ -224,7 +226,9 @@ Answer State::run(const Drop& command, const ApplyContext&) {
     touch(*queue);
     return Dropped{};
   }
-  partitioned_ -= queue->record.settings.partitions == 1 ? 0 : 1;
+  if (queue->record.settings.partitions != 1) {
+    --partitioned_;
+  }
   ++wake_count_;
   table_.erase(queue_key(queue->name));
   numbers_.erase(queue->record.number);
@@ -271,8 +275,10 @@ State::Load State::load_of(const Queue* queue, const Produce& produce,
     const bool is_known = !message.dedup.empty() &&
                           ((remembers && !ids.insert(message.dedup).second) ||
                            (queue != nullptr && !known(*queue, message.dedup, context).none()));
-    load.messages += is_known ? 0 : 1;
-    load.bytes += is_known ? 0 : message.body.size();
+    if (!is_known) {
+      ++load.messages;
+      load.bytes += message.body.size();
+    }
   }
   return load;
 }
@@ -390,7 +396,9 @@ Answer State::run(const Consume& command, const ApplyContext& context) {
     }
     const Course before = reader_of(*queue).course_of(id);
     ++queue->counts().delivered;
-    queue->counts().redelivered += before.deliveries == 0 ? 0 : 1;
+    if (before.deliveries != 0) {
+      ++queue->counts().redelivered;
+    }
     // A cluster restored from a backup numbers deliveries from token_floor on, so that a receipt
     // from the old cluster cannot match a new delivery.
     queue->record.last_delivery =
@@ -497,7 +505,9 @@ Answer State::run(const Fenced& command, const ApplyContext& context) {
 
 std::vector<MessageId> State::first_of(const Queue& queue, Kind kind, MessageId& through,
                                        bool& more) const {
-  through = through.none() ? queue.record.last_message : through;
+  if (through.none()) {
+    through = queue.record.last_message;
+  }
   std::vector<MessageId> ids;
   const std::string prefix = prefix_of(kind, queue.record.number);
   for (Table::Cursor at = table_.at_or_after(prefix); at.valid() && at.key().starts_with(prefix);
@@ -655,7 +665,9 @@ void State::leave(Queue& queue, MessageId id, const Stored& message, const Cours
 }
 
 void State::take_turn(Queue& queue, MessageId id, const Stored& message) {
-  wake_count_ += queue.turns.empty() ? 1 : 0;
+  if (queue.turns.empty()) {
+    ++wake_count_;
+  }
   queue.turns.insert(turn_of(message, id));
 }
 
@@ -849,7 +861,9 @@ Status State::pass_fence(const Queue& queue, const Fence& fence, Stamp at) {
 FenceMark State::mark_of_writer(const Queue& queue, std::string_view writer, Stamp at) const {
   const auto record = table_.find(key_of(Kind::kWriter, queue.record.number, writer));
   FenceMark mark = record.has_value() ? mark_of(*record) : FenceMark();
-  mark.greatest = mark.end > at ? mark.greatest : Token();
+  if (mark.end <= at) {
+    mark.greatest = Token();
+  }
   return mark;
 }
 
@@ -958,7 +972,9 @@ Answer State::answer(const Partitions& query) const {
 Answer State::answer(const Stats&) const {
   Usage usage;
   for (const auto& [name, queue] : queues_) {
-    usage.queues += queue.record.partition == 0 ? 1 : 0;
+    if (queue.record.partition == 0) {
+      ++usage.queues;
+    }
     add_up(queue.counts(), usage.counts);
   }
   return usage;
@@ -1127,7 +1143,9 @@ bool State::restore_queue(std::string_view name, std::string_view record) {
   Counts& counts = queue.counts();
   counts.waiting = counts.delayed = counts.in_flight = counts.dead = counts.bytes = 0;
   numbers_.emplace(stored.number, &queue);
-  partitioned_ += stored.settings.partitions == 1 ? 0 : 1;
+  if (stored.settings.partitions != 1) {
+    ++partitioned_;
+  }
   return true;
 }
 
@@ -1186,7 +1204,9 @@ void State::check_invariants() const {
   size_t partitioned = 0;
   for (const auto& [name, queue] : queues_) {
     check_queue(queue);
-    partitioned += queue.record.settings.partitions == 1 ? 0 : 1;
+    if (queue.record.settings.partitions != 1) {
+      ++partitioned;
+    }
     entries += 1 + queue.living() + queue.counts().dead;
     due += queue.counts().delayed + queue.counts().in_flight;
   }
@@ -1196,12 +1216,15 @@ void State::check_invariants() const {
     KeyParts parts;
     (void)parse_key(at.key(), parts);
     spilled += body_of(at.key(), at.record()).bytes;
-    courses += parts.kind == Kind::kCourse ? 1 : 0;
+    if (parts.kind == Kind::kCourse) {
+      ++courses;
+    }
     if (parts.kind == Kind::kMessage) {
       const Queue& queue = *numbers_.at(parts.queue);
       const bool expires = reader_of(queue).message_of(parts.id).expires_at != Stamp::never();
-      due +=
-          expires && reader_of(queue).course_of(parts.id).state != MessageState::kInFlight ? 1 : 0;
+      if (expires && reader_of(queue).course_of(parts.id).state != MessageState::kInFlight) {
+        ++due;
+      }
     }
   }
   ASSERT(table_.size() == entries + courses);
@@ -1223,7 +1246,9 @@ void State::check_queue(const Queue& queue) const {
     const Stored message = parsed<Stored>(at.record());
     const Course course = reader_of(queue).course_of(parts.id);
     const bool is_first = message.key.empty() || firsts.emplace(message.key, parts.id).second;
-    in_lines += message.key.empty() ? 0 : 1;
+    if (!message.key.empty()) {
+      ++in_lines;
+    }
     if (is_first && course.state == MessageState::kWaiting) {
       turns.insert(turn_of(message, parts.id));
     }
