@@ -54,8 +54,8 @@ def metrics(client):
     assert client.insist("POST", "/jobs/submit", b"SELECT 1").ok  # a job has metrics of its own
     names = set(re.findall(r"^# TYPE (\w+)", client.get("/metrics").body.decode(), re.M))
     for path in (ROOT / "src").rglob("*.cc"):
-        if not path.stem.endswith("_test"):
-            names.update(re.findall(r'"(quorate_\w+_[a-z0-9]+)"', path.read_text()))
+        if not path.stem.endswith("_test") and path.name != "info.cc":  # INFO has similar names
+            names.update(re.findall(r'"(quorate_\w*[a-z0-9])"', path.read_text()))
     return names
 
 
