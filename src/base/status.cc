@@ -44,7 +44,7 @@ constexpr std::array<CodeRow, 18> kCodes = {{
      "A quota or capacity is exhausted; nothing changed. Free some space before retrying."},
 }};
 
-constexpr std::array<ReasonRow, 14> kReasons = {{
+constexpr std::array<ReasonRow, 15> kReasons = {{
     {Reason::kNone, "", Code::kOk, ""},
     {Reason::kNoSuchKey, "no_such_key", Code::kNotFound, "no such key"},
     {Reason::kKeyspaceDropped, "keyspace_dropped", Code::kNotFound, "the keyspace was dropped"},
@@ -69,6 +69,8 @@ constexpr std::array<ReasonRow, 14> kReasons = {{
      "credentials are required: send 'Authorization: Bearer TOKEN' or use Basic authentication"},
     {Reason::kCannotConnect, "cannot_connect", Code::kUnavailable,
      "the client could not connect to a node"},
+    {Reason::kOutOfDescriptors, "out_of_descriptors", Code::kResourceExhausted,
+     "the node has run out of file descriptors"},
 }};
 
 }  // namespace

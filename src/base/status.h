@@ -61,6 +61,7 @@ enum class Reason : uint8_t {
   kOwnerEnded = 11,
   kNoCredentials = 12,
   kCannotConnect = 13,
+  kOutOfDescriptors = 14,
 };
 
 enum class Retry : uint8_t {

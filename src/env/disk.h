@@ -6,6 +6,10 @@
 // covers, in any order. Synced data survives, except for bit rot. Creating, renaming or removing a
 // file is durable only after sync_directory(). When a File or the Disk is destroyed, its pending
 // callbacks never run.
+//
+// open(), list() and make_directory() may fail with Reason::kOutOfDescriptors. That error says
+// nothing about the disk or the file, and the call may be repeated. No other call fails this way,
+// provided that its directory is the root or has been passed to make_directory().
 #pragma once
 
 #include <cstddef>
@@ -19,8 +23,12 @@
 
 #include "base/function.h"
 #include "base/status.h"
+#include "base/time.h"
 
 namespace quorate::env {
+
+// The pause before a call that has failed with Reason::kOutOfDescriptors is repeated.
+inline constexpr Duration kOpenRetryPause = Duration::millis(20);
 
 enum class Sync : uint8_t { kNone, kData };
 

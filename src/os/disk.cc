@@ -105,18 +105,31 @@ uint64_t size_to_cut(int descriptor) {
   return static_cast<uint64_t>(info.st_size);
 }
 
-Status sync_directory_below(int root, const std::string& path) {
+Result<int> open_directory(int root, const std::string& path) {
   const int directory = ::openat(root, path.c_str(), O_RDONLY | O_DIRECTORY | O_CLOEXEC);
   if (directory < 0) {
     return failure_of("open directory " + path, errno);
   }
-  const int rc = ::fsync(directory);
-  const int error = errno;
-  ::close(directory);
-  if (rc != 0) {
-    return failure_of("sync directory " + path, error);
+  return directory;
+}
+
+// `kept` is an open descriptor of the directory, or -1. It is only the fallback, because the
+// directory may have been replaced since it was opened.
+Status sync_directory_below(int root, const std::string& path, int kept) {
+  const auto sync = [&path](int descriptor) {
+    if (::fsync(descriptor) != 0) {
+      return failure_of("sync directory " + path, errno);
+    }
+    return Status();
+  };
+  const Result<int> directory = open_directory(root, path);
+  if (directory.status().reason() == Reason::kOutOfDescriptors && kept >= 0) {
+    return sync(kept);
   }
-  return Status();
+  RETURN_IF_ERROR(directory);
+  const Status synced = sync(*directory);
+  ::close(*directory);
+  return synced;
 }
 
 Status rename_below(int root, const std::string& source, const std::string& target) {
@@ -165,6 +178,9 @@ Disk::~Disk() {
   for (const Leaving& file : leaving_) {
     ::close(file.descriptor);
   }
+  for (const auto& [path, descriptor] : directories_) {
+    ::close(descriptor);
+  }
   ::close(lock_);
   ::close(root_);
 }
@@ -174,7 +190,20 @@ Status Disk::make_directory(const std::string& path) {
   if (::mkdirat(root_, path.c_str(), 0755) != 0 && errno != EEXIST) {
     return failure_of("make directory " + path, errno);
   }
+  if (!directories_.contains(path)) {
+    const Result<int> directory = open_directory(root_, path);
+    RETURN_IF_ERROR(directory);
+    directories_.emplace(path, *directory);
+  }
   return {};
+}
+
+int Disk::kept_descriptor(const std::string& directory) const {
+  if (directory == ".") {
+    return root_;
+  }
+  const auto found = directories_.find(directory);
+  return found == directories_.end() ? -1 : found->second;
 }
 
 Result<std::vector<std::string>> Disk::list(const std::string& requested) {
@@ -224,12 +253,12 @@ Status Disk::rename(const std::string& source, const std::string& target) {
 }
 
 void Disk::rename_durably(const std::string& source, const std::string& target, RenameDone done) {
+  const size_t slash = target.rfind('/');
+  const std::string parent = slash == std::string::npos ? "." : target.substr(0, slash);
   side_->run(
-      [root = root_, source, target] {
+      [root = root_, source, target, parent, kept = kept_descriptor(parent)] {
         RETURN_IF_ERROR(rename_below(root, source, target));
-        const size_t slash = target.rfind('/');
-        return sync_directory_below(
-            root, directory_of(slash == std::string::npos ? "" : target.substr(0, slash)));
+        return sync_directory_below(root, parent, kept);
       },
       std::move(done));
 }
@@ -291,7 +320,7 @@ void Disk::give_back() {
 Status Disk::sync_directory(const std::string& requested) {
   const std::string path = directory_of(requested);
   RETURN_IF_ERROR(check_path(path));
-  return sync_directory_below(root_, path);
+  return sync_directory_below(root_, path, kept_descriptor(path));
 }
 
 }  // namespace quorate::os

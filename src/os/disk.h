@@ -9,6 +9,7 @@
 #pragma once
 
 #include <deque>
+#include <map>
 #include <memory>
 #include <string>
 #include <vector>
@@ -68,10 +69,15 @@ class Disk final : public env::Disk {
   // Freeing a large file at once would stall the disk. This truncates the oldest removed file by
   // one more piece, and schedules the next call after a pause.
   void give_back();
+  // Returns the descriptor that is kept open for a directory, or -1 if there is none.
+  [[nodiscard]] int kept_descriptor(const std::string& directory) const;
 
   Loop& loop_;
   const int root_;
   const int lock_;
+  // The directories of make_directory() stay open, so that they can be synced while the process has
+  // no free descriptor. Otherwise a rename could succeed and then not be made durable.
+  std::map<std::string, int> directories_;
   EngineKind kind_ = EngineKind::kPlain;
   std::shared_ptr<Engine> engine_;
   std::shared_ptr<Side> side_;

@@ -4,6 +4,7 @@
 #include <fcntl.h>
 #include <gtest/gtest.h>
 #include <sys/mount.h>
+#include <sys/resource.h>
 #include <sys/stat.h>
 #include <sys/wait.h>
 #include <unistd.h>
@@ -12,6 +13,7 @@
 #include <csignal>
 #include <cstdlib>
 #include <filesystem>
+#include <optional>
 #include <string>
 #include <thread>
 #include <vector>
@@ -216,6 +218,25 @@ TEST_P(DiskTest, a_full_file_system_is_resource_exhausted) {
     EXPECT_EQ(codes, (std::vector<Code>{Code::kResourceExhausted, Code::kOk}));
   }
   EXPECT_EQ(::umount(mount.c_str()), 0);
+}
+
+TEST_P(DiskTest, without_free_descriptors_only_opening_fails) {
+  ASSERT_TRUE(disk_->make_directory("wal").ok());
+  const std::unique_ptr<env::File> file = open_file("wal/old");
+  rlimit before{};
+  ASSERT_EQ(::getrlimit(RLIMIT_NOFILE, &before), 0);
+  const rlimit exhausted{3, before.rlim_max};
+  ASSERT_EQ(::setrlimit(RLIMIT_NOFILE, &exhausted), 0);
+  const Status opened = disk_->open("wal/other", OpenMode::kCreate).status();
+  const Status root_synced = disk_->sync_directory("");
+  std::optional<Status> renamed;
+  disk_->rename_durably("wal/old", "wal/new", [&](const Status& status) { renamed = status; });
+  turn_until([&] { return renamed.has_value(); });
+  ASSERT_EQ(::setrlimit(RLIMIT_NOFILE, &before), 0);
+  EXPECT_EQ(opened.reason(), Reason::kOutOfDescriptors);
+  EXPECT_TRUE(root_synced.ok());
+  EXPECT_TRUE(renamed == Status::success());
+  EXPECT_EQ(disk_->list("wal").value(), std::vector<std::string>{"new"});
 }
 
 // Counts this process's open descriptors of unlinked files.

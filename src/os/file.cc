@@ -20,6 +20,8 @@
 namespace quorate::os {
 namespace {
 
+bool is_out_of_descriptors(int error) { return error == EMFILE || error == ENFILE; }
+
 Code code_of(int error) {
   switch (error) {
     case ENOSPC:
@@ -69,7 +71,11 @@ Status write_past_cache(FileState& file, uint64_t offset, std::string_view block
     // Reopen the same file with O_DIRECT. Going through /proc works even after a rename.
     const std::string self = "/proc/self/fd/" + std::to_string(file.descriptor);
     const int direct = ::open(self.c_str(), O_WRONLY | O_DIRECT | O_CLOEXEC);
-    file.direct = direct >= 0 ? direct : FileState::kNone;
+    if (direct >= 0) {
+      file.direct = direct;
+    } else if (!is_out_of_descriptors(errno)) {
+      file.direct = FileState::kNone;
+    }
   }
   if (file.direct >= 0) {
     const Status status = write_all(file.direct, offset, {blocks});
@@ -171,7 +177,8 @@ class PlainEngine final : public Engine {
 }  // namespace
 
 Status failure_of(std::string_view action, int error) {
-  return Status(code_of(error), std::string(action) + ": " + std::strerror(error));
+  return Status(code_of(error), std::string(action) + ": " + std::strerror(error),
+                is_out_of_descriptors(error) ? Reason::kOutOfDescriptors : Reason::kNone);
 }
 
 Status write_all(int descriptor, uint64_t offset, const std::vector<std::string_view>& pieces) {
@@ -333,7 +340,11 @@ bool Direct::open(int file) {
   if (descriptor_ == kNotAsked) {
     const std::string self = "/proc/self/fd/" + std::to_string(file);
     const int direct = ::open(self.c_str(), O_WRONLY | O_DIRECT | O_CLOEXEC);
-    descriptor_ = direct >= 0 ? direct : kForbidden;
+    if (direct >= 0) {
+      descriptor_ = direct;
+    } else if (!is_out_of_descriptors(errno)) {
+      descriptor_ = kForbidden;
+    }
   }
   return descriptor_ >= 0;
 }

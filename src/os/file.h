@@ -38,6 +38,7 @@
 namespace quorate::os {
 
 // Converts errno to a Status that names the action; a full disk or quota is kResourceExhausted.
+// EMFILE and ENFILE have that code too, and Reason::kOutOfDescriptors.
 [[nodiscard]] Status failure_of(std::string_view action, int error);
 
 // Writes all pieces at `offset`, and retries after short writes and EINTR. Blocks.

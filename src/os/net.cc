@@ -220,6 +220,7 @@ void Net::Core::on_accept(const error_code& error, tcp::socket socket) {
     return;
   }
   if (error) {
+    loop_.cancel(accept_timer_);
     accept_timer_ = loop_.start(loop_.clock().now() + kAcceptRetry, [this] { accept(); });
     return;
   }
