@@ -51,6 +51,7 @@ class FaultyDisk final : public env::Disk {
   }
   void fail_never() { fail_at_ = 0; }
   Code failure = Code::kUnavailable;  // the code that failed operations return
+  bool is_out_of_descriptors = false;
   [[nodiscard]] uint64_t operations() const { return operations_; }
   [[nodiscard]] uint64_t syncs() const { return syncs_; }
   // Called before each read, for example to simulate a slow one.
@@ -315,6 +316,9 @@ class FaultyFile final : public env::File {
 inline Result<std::unique_ptr<env::File>> FaultyDisk::open(const std::string& path,
                                                            env::OpenMode mode) {
   RETURN_IF_ERROR(count("open"));
+  if (is_out_of_descriptors) {
+    return Status(Reason::kOutOfDescriptors);
+  }
   if (!names_.contains(path)) {
     if (mode != env::OpenMode::kCreate) {
       return Status{Code::kNotFound, path};

@@ -174,7 +174,10 @@ Log::Log(env::Disk& disk, env::Clock& clock, env::Timer& timer, const Options& o
       batch_bytes_max_(std::min(limits::kWalBatchBytesMax, options.segment_bytes / 4 + 1)),
       segments_(disk, clock, timer, options_) {}
 
-Log::~Log() { timer_.cancel(timer_id_); }
+Log::~Log() {
+  timer_.cancel(timer_id_);
+  timer_.cancel(retry_timer_);
+}
 
 // Rewrites the segment's batches after number `durable`, so that the next sync really stores them.
 // If a sync failed before the restart, the page cache may still return bytes that never reached the
@@ -590,13 +593,18 @@ void Log::take_open_batch() {
 }
 
 void Log::start_write() {
-  if (flying_ != nullptr || !failed_.ok() || !wants_write()) {
+  if (flying_ != nullptr || retry_timer_ != env::TimerId::kNone || !failed_.ok() ||
+      !wants_write()) {
     return;
   }
   if (sealed_.empty()) {
     maintain();
   }
   auto pieces = launch();
+  if (pieces.status().reason() == Reason::kOutOfDescriptors) {
+    postpone_write(pieces.status());
+    return;
+  }
   if (!pieces.ok()) {
     fail(pieces.status());
     return;
@@ -607,6 +615,19 @@ void Log::start_write() {
   Segment& segment = segments_.newest();
   segment.file->write(segment.places.back().at, std::move(pieces).value(), how,
                       [this, sync](Status status) { on_written(std::move(status), sync); });
+}
+
+// Called if the next segment cannot be opened. No byte of the batch in flight has been written, so
+// it returns to the front of the queue. To the caller of flush(), this looks like a slow disk.
+void Log::postpone_write(const Status& why) {
+  sealed_.push_front(std::move(flying_));
+  retry_timer_ = timer_.start(clock_.now() + env::kOpenRetryPause, [this] {
+    retry_timer_ = env::TimerId::kNone;
+    start_write();
+  });
+  if (options_.on_postponed) {
+    options_.on_postponed(why);
+  }
 }
 
 // Prepares the next batch for writing: marks it as in flight, assigns its position in the newest

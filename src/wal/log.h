@@ -167,6 +167,7 @@ class Log final : public Wal {
 
   // Writing.
   void start_write();
+  void postpone_write(const Status& why);
   [[nodiscard]] bool wants_write() const;
   [[nodiscard]] Status make_place(uint64_t bytes);
   void take_open_batch();
@@ -237,6 +238,7 @@ class Log final : public Wal {
   bool begun_ = false;
 
   env::TimerId timer_id_ = env::TimerId::kNone;
+  env::TimerId retry_timer_ = env::TimerId::kNone;  // set while a write is postponed
   Instant last_write_;
   bool mark_due_ = false;  // write even an empty batch, to record that the previous one is durable
   bool sync_due_ = false;

@@ -338,7 +338,7 @@ class Recovery {
   void check_newest();
   void drop_freed();
   Result<SegmentBytes*> load(size_t i);
-  uint64_t first_number(size_t i);
+  Result<uint64_t> first_number(size_t i);
   Status replay_segment(size_t i);
   bool recover_batch(const SegmentBytes& bytes, const FoundBatch& batch, Segment& segment);
   void lose(uint64_t last, const std::string& where);
@@ -508,9 +508,12 @@ void Recovery::drop_freed() {
 
 // Returns the number of the first batch found in files_[i] or a later file, or kUnknown. The
 // previous segment must end just before that batch.
-uint64_t Recovery::first_number(size_t i) {
+Result<uint64_t> Recovery::first_number(size_t i) {
   for (; i < files_.size(); ++i) {
     const auto file = disk_.open(options_.directory + "/" + files_[i].name, env::OpenMode::kRead);
+    if (file.status().reason() == Reason::kOutOfDescriptors) {
+      return file.status();
+    }
     if (!file.ok()) {
       break;
     }
@@ -533,7 +536,9 @@ uint64_t Recovery::first_number(size_t i) {
 Status Recovery::replay_segment(size_t i) {
   const auto bytes = load(i);
   RETURN_IF_ERROR(bytes);
-  const uint64_t next_first = first_number(i + 1);
+  const Result<uint64_t> following = first_number(i + 1);
+  RETURN_IF_ERROR(following);
+  const uint64_t next_first = *following;
   if (expected_ == 0) {
     const auto first = next_batch(loaded_, out_.log, 0);
     expected_ = first ? first->header.number : next_first;

@@ -86,8 +86,14 @@ void Segments::adopt_spares(const std::vector<std::string>& names) {
 
 Status Segments::begin(uint32_t number, uint64_t first_batch) {
   const std::string target = path(segment_name(number));
-  auto file = spares_.empty() ? disk_.open(target, env::OpenMode::kCreate) : take_spare(target);
+  if (!spares_.empty() && !is_spare_taken_) {
+    RETURN_IF_ERROR(disk_.rename(path(spare_name(spares_.back())), target));
+    spares_.pop_back();
+    is_spare_taken_ = true;
+  }
+  auto file = disk_.open(target, env::OpenMode::kCreate);
   RETURN_IF_ERROR(file);
+  is_spare_taken_ = false;
   Segment segment;
   segment.number = number;
   segment.file = std::move(file).value();
@@ -125,13 +131,6 @@ Status Segments::record_newest() {
   }
   recorded_newest_ = number;
   return disk_.sync_directory(options_.directory);
-}
-
-Result<std::unique_ptr<env::File>> Segments::take_spare(const std::string& target) {
-  const std::string source = path(spare_name(spares_.back()));
-  spares_.pop_back();
-  RETURN_IF_ERROR(disk_.rename(source, target));
-  return disk_.open(target, env::OpenMode::kWrite);
 }
 
 size_t Segments::spares_wanted() const {

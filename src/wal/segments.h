@@ -76,6 +76,7 @@ class Segments {
   void adopt_spares(const std::vector<std::string>& names);
   void adopt_newest(uint32_t number) { recorded_newest_ = number; }
   // Starts a new segment, in a preallocated (spare) file if there is one, and syncs the directory.
+  // After Reason::kOutOfDescriptors, the call must be repeated before anything else is written.
   [[nodiscard]] Status begin(uint32_t number, uint64_t first_batch);
   // Extends the newest segment file to at least `bytes`, durably. Blocks if the file must grow.
   [[nodiscard]] Status extend_newest(uint64_t bytes);
@@ -89,7 +90,7 @@ class Segments {
   // Starts to preallocate a spare segment in the background, if there are too few.
   void prepare();
 
-  [[nodiscard]] bool has_spare() const { return !spares_.empty(); }
+  [[nodiscard]] bool has_spare() const { return !spares_.empty() || is_spare_taken_; }
   [[nodiscard]] bool empty() const { return segments_.empty(); }
   [[nodiscard]] size_t size() const { return segments_.size(); }
   [[nodiscard]] Segment& at(size_t i) { return segments_[i]; }
@@ -101,7 +102,6 @@ class Segments {
 
  private:
   [[nodiscard]] std::string path(const std::string& name) const;
-  [[nodiscard]] Result<std::unique_ptr<env::File>> take_spare(const std::string& target);
   // The maximum number of unused files to keep ready for future segments.
   [[nodiscard]] size_t spares_wanted() const;
   void write_ahead();
@@ -115,6 +115,7 @@ class Segments {
   const Options& options_;
   std::deque<Segment> segments_;
   std::vector<uint32_t> spares_;
+  bool is_spare_taken_ = false;  // begin() has renamed a spare file, but has not opened it yet
   // The number of files (segments plus spares) to keep: the recent peak number of segments, plus
   // one. A freed segment becomes a spare if there are fewer files than this. The value decreases by
   // one whenever segments are freed, so that an old peak does not occupy disk space for ever.

@@ -97,6 +97,8 @@ struct Options {
   std::function<bool(GroupId, const RecoveredGroup* found)> is_alone;
   // Called during recovery, before each segment is read. May be empty.
   std::function<void(size_t done, size_t segments)> on_progress;
+  // Called each time that a write is postponed for lack of a file descriptor. May be empty.
+  std::function<void(const Status& why)> on_postponed;
 };
 
 struct Stats {
@@ -150,7 +152,7 @@ class Wal {
   [[nodiscard]] virtual bool dirty() const = 0;
   // Writes everything appended so far, syncs it as the policy demands, and calls `done`. After a
   // failure all later flushes fail too, because the contents of the disk are unknown until a
-  // restart.
+  // restart. A lack of file descriptors is not a failure: the flush waits until one is free.
   virtual void flush(FlushDone done) = 0;
 
   // Reads the entries from `first` through `last`: as many as fit in `bytes_max`, but at least one.

@@ -517,5 +517,46 @@ TEST(wal, the_reported_size_of_a_group_matches_its_entries) {
   EXPECT_EQ(log.wal->bytes_of(GroupId(1)), 0u);
 }
 
+// Fills the newest segment, and starts a flush that needs another one while no descriptor is free.
+void flush_without_descriptors(LogFixture& log, std::optional<Status>& flushed) {
+  log.mark();
+  log.append(1, 1, {std::string(40'000, 'a')});
+  ASSERT_TRUE(log.flush().ok());
+  log.mark();
+  log.disk.is_out_of_descriptors = true;
+  log.append(1, 2, {std::string(40'000, 'b')});
+  log.wal->flush([&flushed](const Status& status) { flushed = status; });
+  log.loop.advance(Duration::seconds(1));
+  log.disk.is_out_of_descriptors = false;
+}
+
+TEST(wal, a_flush_waits_for_a_free_descriptor) {
+  for (const size_t spares : {0u, 1u, 2u}) {
+    LogFixture log;
+    log.options.spare_segments = spares;
+    log.restart();
+    std::optional<Status> flushed;
+    flush_without_descriptors(log, flushed);
+    EXPECT_FALSE(flushed.has_value());
+    EXPECT_EQ(log.contents(1), "1:a*40000 2:b*40000");
+    log.loop.advance(env::kOpenRetryPause);
+    EXPECT_TRUE(flushed == Status::success());
+    log.restart();
+    EXPECT_EQ(log.contents(1), "1:a*40000 2:b*40000");
+    EXPECT_EQ(log.damages, 0u) << log.notes;
+  }
+}
+
+TEST(wal, a_crash_while_a_flush_waits_for_a_descriptor_damages_nothing) {
+  for (const Crash mode : {Crash::kKeep, Crash::kLose}) {
+    LogFixture log;
+    std::optional<Status> flushed;
+    flush_without_descriptors(log, flushed);
+    log.restart(mode);
+    EXPECT_EQ(log.contents(1), "1:a*40000");
+    EXPECT_EQ(log.damages, 0u) << log.notes;
+  }
+}
+
 }  // namespace
 }  // namespace quorate::wal
