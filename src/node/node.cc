@@ -211,22 +211,40 @@ void Node::send_out() {
 void Node::flushed(const Status& status, bool has_groups) {
   context_.now = context_.clock.now();
   flush_times_.add(flushes_.age(context_.now), context_.now);
-  flushes_.end();
   if (!status.ok()) {
     ++context_.counters.flush_failures;
     storage_.fail(status);
   }
-  if (!failure().ok()) {
-    return flushes_.clear();
-  }
+  complete_flush(has_groups);
+}
+
+void Node::complete_flush(bool has_groups) {
   // Before acknowledging any entry, mark the data directory as established in its identity file.
   // Without that mark, a restart could bootstrap the groups again and lose acknowledged entries.
-  if (!identity().established && has_groups && !founding_.is_pending()) {
-    if (const Status stored = storage_.establish(); !stored.ok()) {
-      return storage_.fail(stored);
-    }
+  if (failure().ok() && !identity().established && has_groups && !founding_.is_pending()) {
+    const Status stored = storage_.establish();
     context_.now = context_.clock.now();
+    if (stored.reason() == Reason::kOutOfDescriptors) {
+      storage_.on_flush_postponed(stored);
+      context_.timer.start(context_.now + env::kOpenRetryPause,
+                           lifetime_.guard([this] { complete_flush(true); }));
+      return;
+    }
+    if (!stored.ok()) {
+      storage_.fail(stored);
+    }
   }
+  flushes_.end();
+  storage_.on_flushed();
+  if (failure().ok()) {
+    acknowledge_flush();
+  } else {
+    flushes_.clear();
+  }
+}
+
+// Tells the groups, and their leaders, that the entries of the completed flush are durable.
+void Node::acknowledge_flush() {
   const std::vector<Flushes::Waiting>& covered = flushes_.covered().groups;
   std::span<const raft::Message> messages = flushes_.covered().messages;
   for (size_t i = 0; i < covered.size(); ++i) {

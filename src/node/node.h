@@ -174,6 +174,8 @@ class Node final : public state::Proposer,
   bool send_and_flush() override;
   void send_out();
   void flushed(const Status& status, bool has_groups);
+  void complete_flush(bool has_groups);
+  void acknowledge_flush();
   void tick();
   void beat();
   void check_clock_skew();

@@ -197,6 +197,24 @@ TEST_F(OneNode, a_background_command_waits_until_its_format_level_is_active) {
   EXPECT_EQ(get("alarm"), "rang");
 }
 
+// The first flush of a new node must also rewrite the identity file.
+TEST_F(OneNode, a_new_node_waits_for_a_free_descriptor) {
+  ASSERT_TRUE(start().ok());
+  ASSERT_FALSE(node_->identity().established);
+  image_.set_model({.out_of_descriptors_ppm = 1'000'000});
+  EXPECT_FALSE(run_until(Duration::seconds(1), [&] { return node_->identity().established; }));
+  EXPECT_TRUE(node_->failure().ok());
+  EXPECT_TRUE(node_->storage().is_flush_postponed());
+  image_.set_model({});
+  run_for(Duration::seconds(2));
+  EXPECT_TRUE(put("key", "value").ok());
+  EXPECT_FALSE(node_->storage().is_flush_postponed());
+  cut_power();
+  ASSERT_TRUE(start().ok());
+  run_for(Duration::seconds(2));
+  EXPECT_EQ(get("key"), "value");
+}
+
 // The log keeps the files of freed segments as spares, but a full disk needs that space.
 TEST_F(OneNode, spare_log_files_make_room_for_a_snapshot_on_a_full_disk) {
   options_.snapshot_log_bytes = 2 * 1024 * 1024;

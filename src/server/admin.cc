@@ -537,8 +537,10 @@ bool NodeAdmin::ready(std::string& why) {
     return false;
   }
   if (const Duration age = parts_.node.flush_age(); age >= kDiskHangs) {
-    why = "the disk of " + parts_.config.data + " has not completed a write for " +
-          std::to_string(age.millis() / 1'000) + " s";
+    why = parts_.node.storage().is_flush_postponed()
+              ? "the log has been waiting for a free file descriptor"
+              : "the disk of " + parts_.config.data + " has not completed a write";
+    why += " for " + std::to_string(age.millis() / 1'000) + " s";
     return false;
   }
   if (parts_.placement.removed()) {

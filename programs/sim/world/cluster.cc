@@ -564,6 +564,9 @@ void Cluster::after_event(LifeId life) {
     // A simulated power cut has frozen the disk during this event. Destroy the process now, which
     // was not possible while its code was running.
     restart_after(id, End::kPowerCut, Duration::millis(prng_.between(10, 2000)));
+  } else if (m.process->node->failure().reason() == Reason::kOutOfDescriptors) {
+    complaint_ = "node " + std::to_string(id.value()) + " failed for lack of file descriptors";
+    world_.stop();
   } else if (!m.process->node->failure().ok()) {
     world_.count("node_failed");
     if (world_.tracing()) {

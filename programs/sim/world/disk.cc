@@ -210,6 +210,15 @@ Status DiskImage::check(bool sync) {
   return {};
 }
 
+Status DiskImage::check_descriptors() {
+  const uint32_t ppm = model_.out_of_descriptors_ppm;
+  if (ppm > 0 && prng_.bernoulli(ppm, 1'000'000)) {
+    world_.count("out_of_descriptors");
+    return Status(Reason::kOutOfDescriptors);
+  }
+  return {};
+}
+
 Status DiskImage::grow(Inode& inode, uint64_t size) {
   if (size <= inode.now.size()) {
     return {};
@@ -465,6 +474,7 @@ Status Disk::make_directory(const std::string& raw) {
   if (!image_.admit()) {
     return gone();
   }
+  RETURN_IF_ERROR(image_.check_descriptors());
   const std::string path = clean(raw);
   if (path.empty()) {
     return {};
@@ -488,6 +498,7 @@ Result<std::vector<std::string>> Disk::list(const std::string& raw) {
   if (!image_.admit()) {
     return gone();
   }
+  RETURN_IF_ERROR(image_.check_descriptors());
   const std::string path = clean(raw);
   if (!path.empty() && !image_.now_.contains(path)) {
     return no_such(path);
@@ -505,6 +516,7 @@ Result<std::unique_ptr<env::File>> Disk::open(const std::string& path, env::Open
   if (!image_.admit()) {
     return gone();
   }
+  RETURN_IF_ERROR(image_.check_descriptors());
   const auto it = image_.now_.find(path);
   const bool writable = mode != env::OpenMode::kRead;
   if (it != image_.now_.end()) {

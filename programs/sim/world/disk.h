@@ -42,6 +42,7 @@ struct DiskModel {
   uint32_t write_fails_ppm = 0;
   uint32_t sync_fails_ppm = 0;
   uint32_t read_fails_ppm = 0;
+  uint32_t out_of_descriptors_ppm = 0;  // for the calls that need a new file descriptor
   // The maximum total size of all files. A write that would exceed it fails.
   uint64_t capacity_bytes = 4ull * 1024 * 1024 * 1024;
   // The probabilities, in thousandths, that an unsynced write survives a crash intact or torn. In
@@ -145,6 +146,7 @@ class DiskImage {
   // it has happened.
   bool admit();
   [[nodiscard]] Status check(bool sync);
+  [[nodiscard]] Status check_descriptors();
   void resolve_unsynced();
   void resolve_unsynced(Inode& inode);
   void settle_names();

@@ -26,6 +26,7 @@ const std::vector<FaultTable>& FaultTable::rows() {
       {"slow_disk", &Nemesis::slow_disk},
       {"full_disk", &Nemesis::full_disk},
       {"failing_disk", &Nemesis::failing_disk},
+      {"no_descriptors", &Nemesis::no_descriptors},
       {"bit_rot", &Nemesis::bit_rot},
       {"damaged_election", &Nemesis::damaged_election},
       {"drift", &Nemesis::drift},
@@ -475,6 +476,16 @@ void Nemesis::full_disk(const FaultRule& rule) {
     note("n" + std::to_string(id.value()) + " disk has room again");
     cluster_.disk(id).set_model(cluster_.plan().disk);
   });
+}
+
+// Either every open fails, or only some do, as when clients compete for the last descriptors.
+void Nemesis::no_descriptors(const FaultRule& rule) {
+  const NodeId id = any_node();
+  DiskModel model = cluster_.plan().disk;
+  model.out_of_descriptors_ppm = prng_.bernoulli(1, 2) ? 1'000'000 : 300'000;
+  cluster_.disk(id).set_model(model);
+  note("n" + std::to_string(id.value()) + " runs out of file descriptors");
+  mend_after(rule, [this, id] { cluster_.disk(id).set_model(cluster_.plan().disk); });
 }
 
 void Nemesis::failing_disk(const FaultRule& rule) {

@@ -61,6 +61,7 @@ class Nemesis {
   void slow_disk(const FaultRule& rule);
   void full_disk(const FaultRule& rule);
   void failing_disk(const FaultRule& rule);
+  void no_descriptors(const FaultRule& rule);
   void bit_rot(const FaultRule& rule);
   void damaged_election(const FaultRule& rule);
   void drift(const FaultRule& rule);

@@ -932,6 +932,7 @@ Status recover(const World& world, const RecoveryParts& parts) {
     }
     return is_alone;
   };
+  wal_options.on_postponed = [&storage](const Status& why) { storage.on_flush_postponed(why); };
   const Options::Progress& on_progress = parts.context.options.on_progress;
   wal_options.on_progress = [&on_progress](size_t done, size_t segments) {
     on_progress("reading the log", done, segments);

@@ -134,7 +134,6 @@ void SnapshotTaker::start() {
       state_.machine().is_staging() || !storage_.begin_snapshot()) {
     return;
   }
-  is_requested_ = false;
   Index last = state_.applied();
   if (MUTANT(apply_twice_after_snapshot) && last > log_.raft().first_index()) {
     last = last.previous();
@@ -148,6 +147,7 @@ void SnapshotTaker::start() {
     return;
   }
   ASSERT(writer_ == nullptr);
+  is_requested_ = false;
   writer_ = std::move(*writer);
   source_ = state_.machine().freeze();
   state_.forget_replay_time();
@@ -264,8 +264,10 @@ void SnapshotSender::serve(const raft::SnapshotRead& read, Instant now) {
   const bool wrong = reader != nullptr && !read.index.none() && reader->info().index != read.index;
   if (reader == nullptr || wrong || (read.index.none() && read.offset == 0)) {
     Result<std::unique_ptr<wal::SnapshotReader>> newest = storage_.snapshots().newest(log_.id());
-    const bool needs_new = !newest.ok() || precedes_skip((*newest)->info().index);
-    const bool usable = !needs_new && (read.index.none() || (*newest)->info().index == read.index);
+    const bool needs_new = newest.ok() ? precedes_skip((*newest)->info().index)
+                                       : newest.status().reason() != Reason::kOutOfDescriptors;
+    const bool usable =
+        newest.ok() && !needs_new && (read.index.none() || (*newest)->info().index == read.index);
     if (!usable) {
       readers_.erase(read.peer);
       if (needs_new) {
@@ -381,18 +383,37 @@ void SnapshotInstaller::finish_store(const raft::SnapshotWrite& last) {
   info.crc = last.checksum;
   storage_.snapshots().receive_finish(
       info, lifetime_.guard([this, meta = last.snapshot](const Status& status) {
-        set_finishing(false);
-        if (!status.ok() || !begin_restore(meta)) {
+        if (status.ok()) {
+          install(meta);
+        } else {
+          set_finishing(false);
           log_.raft().on_snapshot_failed(meta, context_.clock.now());
           turn_.mark_dirty();
         }
       }));
 }
 
-bool SnapshotInstaller::begin_restore(const raft::SnapshotMeta& meta) {
+// Starts to restore a snapshot that is complete on disk. If no descriptor is free, it waits for one
+// instead of having the leader send the whole snapshot again.
+void SnapshotInstaller::install(const raft::SnapshotMeta& meta) {
+  set_finishing(false);
+  const Status begun = begin_restore(meta);
+  if (begun.reason() == Reason::kOutOfDescriptors) {
+    set_finishing(true);
+    context_.retries.note("snapshot_read", begun);
+    context_.timer.start(context_.clock.now() + env::kOpenRetryPause,
+                         lifetime_.guard([this, meta] { install(meta); }));
+  } else if (!begun.ok()) {
+    log_.raft().on_snapshot_failed(meta, context_.clock.now());
+    turn_.mark_dirty();
+  }
+}
+
+Status SnapshotInstaller::begin_restore(const raft::SnapshotMeta& meta) {
   Result<std::unique_ptr<wal::SnapshotReader>> reader = storage_.snapshots().newest(log_.id());
-  if (!reader.ok() || (*reader)->info().index != meta.index) {
-    return false;
+  RETURN_IF_ERROR(reader);
+  if ((*reader)->info().index != meta.index) {
+    return Status(Code::kNotFound, "the received snapshot is not the newest one");
   }
   owner_.stop_work();
   taker_.abandon();
@@ -404,7 +425,7 @@ bool SnapshotInstaller::begin_restore(const raft::SnapshotMeta& meta) {
   ASSERT(!state_.is_occupied() && !taker_.busy(), "nothing may still use the old state");
   state_.machine().restore_begin();
   step();
-  return true;
+  return Status::success();
 }
 
 void SnapshotInstaller::step() {
@@ -414,7 +435,7 @@ void SnapshotInstaller::step() {
   if (!piece.ok()) {
     // If the same snapshot was received again, the new copy has replaced the file that is being
     // read. So reopen the file and start over.
-    if (++attempts_ < kRestoreAttempts && begin_restore(meta_)) {
+    if (++attempts_ < kRestoreAttempts && begin_restore(meta_).ok()) {
       return;
     }
     storage_.fail(

@@ -143,7 +143,8 @@ class SnapshotInstaller : private SnapshotJob {
   void stored(const raft::SnapshotWrite& write, const Status& status);
   void finish_store(const raft::SnapshotWrite& last);
   // Returns false if the snapshot no longer exists.
-  [[nodiscard]] bool begin_restore(const raft::SnapshotMeta& meta);
+  void install(const raft::SnapshotMeta& meta);
+  [[nodiscard]] Status begin_restore(const raft::SnapshotMeta& meta);
   void step();
   // Ends the restore. `restored` is an error if the state machine could not load the snapshot.
   void finish(const Status& restored);

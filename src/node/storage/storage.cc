@@ -129,6 +129,9 @@ Result<std::optional<Identity>> load_identity(env::Disk& disk) {
   bool stale = false;  // a copy is missing, damaged, or older than the first good one
   for (const Copy& copy : kCopies) {
     auto bytes = wal::read_persistently([&] { return read_copy(disk, copy); });
+    if (bytes.status().reason() == Reason::kOutOfDescriptors) {
+      return bytes.status();
+    }
     if (!bytes.ok()) {
       damage = bytes.status();
       stale = true;
@@ -255,8 +258,10 @@ Result<wal::Wal::Opened> Storage::open_log(env::Clock& clock, const wal::Options
 }
 
 Status Storage::change(Identity changed) {
-  if (changed != identity_) {
+  if (changed != identity_ || is_identity_stale_) {
+    is_identity_stale_ = true;
     RETURN_IF_ERROR(store_identity(disk_, changed));
+    is_identity_stale_ = false;
     identity_ = std::move(changed);
   }
   return Status::success();
@@ -290,14 +295,20 @@ Status Storage::set_suspects(std::span<const GroupId> ids, bool suspect) {
 }
 
 Status Storage::establish() {
-  identity_.established = true;
-  return store_identity(disk_, identity_);
+  Identity changed = identity_;
+  changed.established = true;
+  return change(std::move(changed));
 }
 
 void Storage::save_time() {
   if (const std::optional<Duration> kept = context_.clock.kept()) {
     clock_file_.save(*kept);
   }
+}
+
+void Storage::on_flush_postponed(const Status& why) {
+  is_flush_postponed_ = true;
+  context_.retries.note("flush", why);
 }
 
 void Storage::fail(const Status& status) {
@@ -331,9 +342,9 @@ void ClockFile::save(Duration offset) {
   if (boot_ == 0 || (moved < kWorthWriting && moved > Duration() - kWorthWriting)) {
     return;
   }
-  saved_ = offset;
   const Result<std::unique_ptr<env::File>> file = disk_.open(kName, env::OpenMode::kCreate);
   if (file.ok()) {
+    saved_ = offset;
     (void)(*file)->write_now(0, encode_clock(boot_, offset));
   }
 }

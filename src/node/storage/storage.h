@@ -153,6 +153,9 @@ class Storage {
   [[nodiscard]] SnapshotBacklog& backlog() { return backlog_; }
   // Reports a disk error that this node cannot survive. Only the first error is kept.
   void fail(const Status& status);
+  // Records that a flush has to wait for a file descriptor, until on_flushed() is called.
+  void on_flush_postponed(const Status& why);
+  void on_flushed() { is_flush_postponed_ = false; }
   // Records something unusual about this start, for the operator.
   void note(std::string text) { notes_.push_back(std::move(text)); }
 
@@ -161,6 +164,7 @@ class Storage {
   [[nodiscard]] LogRetention& retention() const { return *retention_; }
   [[nodiscard]] wal::SnapshotStore& snapshots() const { return *snapshots_; }
   [[nodiscard]] const Status& failure() const { return failure_; }
+  [[nodiscard]] bool is_flush_postponed() const { return is_flush_postponed_; }
   [[nodiscard]] const std::vector<std::string>& notes() const { return notes_; }
 
  private:
@@ -169,12 +173,14 @@ class Storage {
   env::Disk& disk_;
   Context& context_;
   Identity identity_;
+  bool is_identity_stale_ = false;  // a failed change may have reached one copy on disk
   ClockFile clock_file_;
   std::unique_ptr<wal::Wal> wal_;
   std::unique_ptr<LogRetention> retention_;
   std::unique_ptr<wal::SnapshotStore> snapshots_;
   std::vector<std::string> notes_;
   bool is_snapshotting_ = false;
+  bool is_flush_postponed_ = false;
   SnapshotBacklog backlog_;
   Status failure_;
 };
