@@ -126,9 +126,9 @@ Connection::Connection(std::shared_ptr<Connections> all, std::unique_ptr<Stream>
 
 Connection::~Connection() = default;
 
-void Connection::start(bool refuse) {
+void Connection::start() {
   deadline_ = since_ + all_->limits().handshake_timeout;
-  stream_->handshake([self = shared_from_this(), refuse](const IoError& error) {
+  stream_->handshake([self = shared_from_this()](const IoError& error) {
     const bool is_clear = is_in_the_clear(error);
     if ((error && !is_clear) || self->phase_ != Phase::kHandshake) {
       self->close();
@@ -136,13 +136,21 @@ void Connection::start(bool refuse) {
     }
     self->phase_ = Phase::kOpen;
     self->deadline_ = Instant::never();
-    if (is_clear || refuse) {
-      self->refuse(is_clear ? Refusal::kTlsExpected : Refusal::kTooManyConnections);
+    if (is_clear) {
+      self->refuse(Refusal::kTlsExpected);
     } else {
       self->on_open();
       self->read();
     }
   });
+}
+
+void Connection::reject() {
+  if (!stream_->is_encrypted()) {
+    phase_ = Phase::kOpen;
+    refuse(Refusal::kTooManyConnections);  // a new socket accepts the error without blocking
+  }
+  close();
 }
 
 // ---- requests -----------------------------------------------------------------------------------

@@ -90,9 +90,12 @@ class Connection : public std::enable_shared_from_this<Connection> {
   virtual ~Connection();
 
   // ---- for Connections ------------------------------------------------------------------------
-  // Begins the TLS handshake, if any, and then reads requests. If `refuse` is true, no request is
-  // served, and the client gets a "too many connections" error.
-  void start(bool refuse);
+  // Begins the TLS handshake, if any, and then reads requests.
+  void start();
+  // Takes the place of start() if the server is full. Closes the connection within the call, so
+  // that excess connections hold no descriptors. A plaintext client gets a "too many connections"
+  // error first. A TLS client does not, because that would need a handshake.
+  void reject();
   void on_woken();
   void on_turn();
   void on_sweep(Instant now);

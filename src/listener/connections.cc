@@ -61,7 +61,11 @@ void Connections::accept(std::unique_ptr<Stream> stream, uint16_t port) {
   if (Counter* const counter = is_full ? refused_total_ : accepted_total_) {
     counter->add();
   }
-  connection->start(is_full);
+  if (is_full) {
+    connection->reject();
+  } else {
+    connection->start();
+  }
 }
 
 void Connections::forget(const Connection& connection) {

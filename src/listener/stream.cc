@@ -74,6 +74,7 @@ class TlsStream final : public Stream {
   [[nodiscard]] size_t unacknowledged() override {
     return unacknowledged_of(socket().native_handle());
   }
+  [[nodiscard]] bool is_encrypted() const override { return true; }
   [[nodiscard]] std::string peer() const override { return peer_; }
 
  private:

@@ -28,9 +28,9 @@ class Stream {
   using Done = UniqueFunction<void(const IoError&, size_t)>;
   virtual ~Stream() = default;
 
-  // Must be called before the first read or write. If a peer sends plaintext to a TLS port, the
-  // error satisfies is_in_the_clear(). The caller may then write an error message to the peer. It
-  // must ignore any input and close the stream.
+  // An encrypted stream needs this before the first read or write. If a peer sends plaintext to a
+  // TLS port, the error satisfies is_in_the_clear(). The caller may then write an error message to
+  // the peer. It must ignore any input and close the stream.
   virtual void handshake(UniqueFunction<void(const IoError&)> done) = 0;
   virtual void read_some(boost::asio::mutable_buffer into, Done done) = 0;
   // Writes all the buffers, and then calls `done`. The bytes must stay valid and unchanged until
@@ -48,6 +48,7 @@ class Stream {
   // Returns an upper bound on the number of written bytes that the peer's TCP stack has not
   // acknowledged.
   [[nodiscard]] virtual size_t unacknowledged() = 0;
+  [[nodiscard]] virtual bool is_encrypted() const { return false; }
   // "address:port" of the other side, for logs.
   [[nodiscard]] virtual std::string peer() const = 0;
 };

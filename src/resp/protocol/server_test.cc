@@ -330,7 +330,7 @@ TEST_F(RespServer, a_connection_over_the_limit_gets_an_error) {
   TestPeer three(loop_, *server_);
   TestPeer four(loop_, *server_);
   EXPECT_EQ(four.hear(), "-ERR max number of clients reached\r\n");
-  four.hang_up();
+  EXPECT_TRUE(four.wire().closed);
   EXPECT_EQ(server_->refused(), 1u);
   one.hang_up();
   EXPECT_TRUE(one.wire().closed);
