@@ -25,6 +25,12 @@ namespace quorate::os {
 // This affects the whole process. Call it before the loops start, and never from a library.
 void keep_freed_memory();
 
+// Raises the soft limit on file descriptors, which is often only 1,024, to the hard limit. A
+// library must not call this: its host may use select(), which cannot handle higher descriptors.
+void raise_descriptor_limit();
+// Returns the soft limit on file descriptors.
+[[nodiscard]] uint64_t descriptor_limit();
+
 // HeapSweep: returns the free pages of the heap to the system, like malloc_trim(). It works in
 // steps, because malloc_trim() blocks for 80 ms after 10 million records were deleted. Each step
 // allocates free blocks and releases their pages with madvise(). The blocks stay allocated until

@@ -190,6 +190,7 @@ Assembly::Assembly(const Config& config, const Log& log, const Options& options)
 Result<std::unique_ptr<Assembly>> Assembly::open(const Config& config, const Log& log,
                                                  const Options& options) {
   std::unique_ptr<Assembly> assembly(new Assembly(config, log, options));
+  RETURN_IF_ERROR(assembly->reserve_descriptors());
   RETURN_IF_ERROR(assembly->open_node());
   RETURN_IF_ERROR(assembly->open_access());
   if (config.tls()) {
@@ -228,6 +229,27 @@ Assembly::~Assembly() {
   if (spill_ != nullptr) {
     spill_->end();
   }
+}
+
+Status Assembly::reserve_descriptors() {
+  const DescriptorBudget::Process process{.limit = os::descriptor_limit(),
+                                          .is_owned = options_.owns_process,
+                                          .has_http = options_.http,
+                                          .has_resp = options_.resp};
+  const Result<DescriptorBudget> budget = divide_descriptors(config_, process);
+  RETURN_IF_ERROR(budget);
+  descriptors_ = *budget;
+  if (descriptors_.is_lowered) {
+    log_.warning(
+        "descriptors",
+        {{"limit", process.limit},
+         {"for_files", descriptors_.files},
+         {"for_peers", descriptors_.peers},
+         {"http_connections_max", descriptors_.http_connections_max},
+         {"resp_connections_max", descriptors_.resp_connections_max},
+         {"what", "the connection limits were lowered to fit the limit on file descriptors"}});
+  }
+  return Status::success();
 }
 
 Status Assembly::open_net() {
@@ -322,7 +344,7 @@ Status Assembly::open_node() {
   kv_ = std::make_unique<kv::Api>(*node_);
   key_groups_ = std::make_unique<KeyGroups>(*node_, *kv_);
   memory_ = std::make_unique<MemoryWatch>(MemoryWatch::Parts{*node_, *kv_, metrics_, log_},
-                                          memory_limits(config_), options_.owns_heap);
+                                          memory_limits(config_), options_.owns_process);
   disk_watch_ = std::make_unique<DiskWatch>(DiskWatch::Parts{config_, *node_, metrics_, log_});
   long_commands_ = std::make_unique<LongCommands>(*node_, log_);
   skip_votes_ = std::make_unique<SkipVotes>(*node_, *disk_);
@@ -422,7 +444,7 @@ Status Assembly::open_http() {
   http::bind_page(router_, config_.http_page);
   http::bind_docs(router_, kVersion);
   http::ServerOptions options;
-  options.connections_max = config_.http_connections_max;
+  options.connections_max = descriptors_.http_connections_max;
   if (config_.http_idle_timeout > Duration()) {
     options.idle_timeout = config_.http_idle_timeout;
   } else {
@@ -469,7 +491,7 @@ resp::Frontend::Options Assembly::frontend_options() {
   // The processes of a machine share one port, so give each its own range of client ids. Otherwise
   // CLIENT KILL with an id from one process could hit a client of another.
   options.server.id_base = config_.processes > 1 ? resp::kIdsPerNode * config_.node : 0;
-  options.server.connections_max = config_.resp_connections_max;
+  options.server.connections_max = descriptors_.resp_connections_max;
   options.server.idle_timeout = config_.resp_idle_timeout;
   options.server.at_end_of_turn = at_end_of_turn();
   options.version = kVersion;

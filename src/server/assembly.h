@@ -33,6 +33,7 @@
 #include "server/access/certificate_watch.h"
 #include "server/chronicle.h"
 #include "server/config.h"
+#include "server/descriptor_budget.h"
 #include "server/key_groups.h"
 #include "server/log.h"
 #include "server/services.h"
@@ -66,8 +67,8 @@ class Assembly {
     // returns. If false, the node keeps running and reports why it is not ready.
     bool ends_by_itself = false;
     // True if the process runs only this node. The node may then return freed heap memory to the
-    // system.
-    bool owns_heap = false;
+    // system, and use all file descriptors.
+    bool owns_process = false;
     // The lock for the node's cache if other threads read that cache, and null otherwise.
     coherence::Exclusion* shared_cache = nullptr;
   };
@@ -118,6 +119,7 @@ class Assembly {
  private:
   Assembly(const Config& config, const Log& log, const Options& options);
 
+  [[nodiscard]] Status reserve_descriptors();
   [[nodiscard]] Status open_net();
   [[nodiscard]] bool is_in_other_zone(NodeId peer) const;
   [[nodiscard]] Status prepare_crash_guard(node::Options& options);
@@ -148,6 +150,7 @@ class Assembly {
   const Log& log_;
   CertificateWatch certificate_watch_{
       std::vector{config_.tls_authority, config_.tls_certificate, config_.tls_key}};
+  DescriptorBudget descriptors_;
   os::Clock clock_;
   Metrics metrics_;
   std::unique_ptr<os::Loop> loop_;

@@ -1,6 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
 // Implements the commands `quorate server` and `quorate config`.
-#include <sys/resource.h>
 #include <sys/stat.h>
 #include <unistd.h>
 
@@ -21,6 +20,7 @@
 #include "server/assembly.h"
 #include "server/commands.h"
 #include "server/declarations.h"
+#include "server/descriptor_budget.h"
 #include "server/join.h"
 #include "server/processes.h"
 #include "server/version.h"
@@ -117,16 +117,6 @@ class PidFile {
   bool written_ = false;
 };
 
-// Linux distributions limit a process to 1,024 file descriptors by default, which is too few for a
-// server. So raise this soft limit to the hard limit.
-void raise_descriptor_limit() {
-  rlimit limit{};
-  if (::getrlimit(RLIMIT_NOFILE, &limit) == 0 && limit.rlim_cur < limit.rlim_max) {
-    limit.rlim_cur = limit.rlim_max;
-    (void)::setrlimit(RLIMIT_NOFILE, &limit);
-  }
-}
-
 // Errors that a restart would not fix have their own exit code, so that supervisors do not retry.
 int exit_code_of(const Status& status) {
   switch (status.code()) {
@@ -179,12 +169,17 @@ int run(Config config, const std::vector<std::string>& doubts) {
   for (const std::string& doubt : doubts) {
     log.warning("config", {{"what", doubt}});
   }
+  // This check precedes the join, so that the cluster does not gain a node that cannot start.
+  if (const Status enough = check_descriptor_limit(os::descriptor_limit(), true); !enough.ok()) {
+    log.error("failed", {{"why", enough.message()}});
+    return exit_code_of(enough);
+  }
   if (const Status joined = join_cluster(config, log); !joined.ok()) {
     log.error("failed", {{"why", "cannot join: " + joined.to_string()}});
     return exit_code_of(joined);
   }
   Result<std::unique_ptr<Assembly>> opened =
-      Assembly::open(config, log, {.ends_by_itself = true, .owns_heap = true});
+      Assembly::open(config, log, {.ends_by_itself = true, .owns_process = true});
   if (!opened.ok()) {
     log.error("failed", {{"why", opened.status().message()}});
     return exit_code_of(opened.status());
@@ -332,7 +327,7 @@ int server_main(const Words& words) {
   }
   os::keep_freed_memory();
   os::ignore_broken_pipes();
-  raise_descriptor_limit();
+  os::raise_descriptor_limit();
   // Only the owner may access new files, because the log and the snapshots contain all stored data.
   ::umask(S_IRWXG | S_IRWXO);
   const std::vector<std::string> doubts = doubts_of(*config, *sources);
