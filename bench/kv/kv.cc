@@ -242,7 +242,9 @@ class KvBench {
       one_ = std::make_unique<QuorateStore>(arguments, directory_ + "/one", 1);
     }
     if (wants_any({"set1_p50_3", "etcd_put64_x", "sessions_"})) {
-      three_ = std::make_unique<QuorateStore>(arguments, directory_ + "/three", 3);
+      // The low HTTP limit leaves the file descriptors to the 10,000 Redis connections.
+      three_ = std::make_unique<QuorateStore>(arguments, directory_ + "/three", 3,
+                                              Words{"--http-connections-max", "1000"});
     }
   }
 

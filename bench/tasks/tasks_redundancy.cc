@@ -76,8 +76,9 @@ class RedundancyBench {
       }
       if (!store_) {
         // Every node has a replica, so that the tasks survive the loss of any minority.
+        // The low Redis limit leaves the file descriptors to the 10,000 HTTP clients.
         store_.emplace(arguments_, directory + "/" + size, nodes_,
-                       Words{"--cluster-replication", size});
+                       Words{"--cluster-replication", size, "--resp-connections-max", "1000"});
         http_ask(leader(), submission(1));
       }
       (this->*measure)();
