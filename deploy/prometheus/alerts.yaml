@@ -197,7 +197,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} is rejecting connections"
-          action: "Raise http.connections_max or resp.connections_max, or make the clients reuse their connections."
+          action: "Raise http.connections_max or resp.connections_max, and the limit on file descriptors, or make the clients reuse their connections."
       - alert: QuorateMemory
         expr: quorate_state_bytes - quorate_state_evictable_bytes > 0.8 * quorate_state_bytes_max
         for: 5m

@@ -309,7 +309,8 @@ constexpr ConfigKey kKeys[] = {
      "without a dot and the nodes' own names are always accepted. Use * to accept any name.",
      texts<&Config::http_hosts>, true},
     {"http.connections_max", "number", "20000",
-     "Maximum number of HTTP connections. Further ones are refused with status 503.",
+     "Maximum number of HTTP connections. Further ones are closed; without TLS, they get status "
+     "503.",
      count<&Config::http_connections_max, 1, 1'000'000>},
     {"http.idle_timeout", "duration", "75s",
      "Idle connections are closed after this time. 0s: never.",
@@ -327,7 +328,8 @@ constexpr ConfigKey kKeys[] = {
      "address, this node's host in cluster.nodes.",
      optional_address<&Config::resp_advertise>},
     {"resp.connections_max", "number", "20000",
-     "Maximum number of Redis connections. Further ones get the same error as in Redis.",
+     "Maximum number of Redis connections. Further ones are closed; without TLS, they get the same "
+     "error as in Redis.",
      count<&Config::resp_connections_max, 1, 1'000'000>},
     {"resp.idle_timeout", "duration", "0s",
      "Idle connections are closed after this time. 0s: never.",
