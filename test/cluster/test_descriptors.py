@@ -16,7 +16,8 @@ import redis
 from cluster import BINARY, STOP_WITHIN, Cluster
 
 LIMIT = 512
-SMALL_FILES = {"storage.segment_bytes": "1MiB", "storage.snapshot_log_bytes": "1MiB"}
+SMALL_FILES = {"storage.segment_bytes": "1MiB", "storage.snapshot_log_bytes": "1MiB",
+               "storage.snapshot_state_percent": 0}
 VALUE = os.urandom(256 * 1024)
 KEYS = [f"{{one}}{number}" for number in range(16)]
 
